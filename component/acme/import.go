@@ -1,7 +1,6 @@
 package acme
 
 import (
-	"bytes"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -161,7 +160,7 @@ func checkImport(pair pki.Pair, now time.Time) error {
 
 // lacksIssuer reports whether a chain should have the certificate that has signed its leaf, and does not.
 func lacksIssuer(pair pki.Pair) bool {
-	if isSelfSigned(pair.Leaf) {
+	if pki.IsSelfSigned(pair.Leaf) {
 		return false
 	}
 	if len(pair.Chain) == 1 {
@@ -176,8 +175,6 @@ func lacksIssuer(pair pki.Pair) bool {
 		return err == nil && c.CheckSignature(pair.Leaf.SignatureAlgorithm, pair.Leaf.RawTBSCertificate, pair.Leaf.Signature) == nil
 	})
 }
-
-func isSelfSigned(c *x509.Certificate) bool { return bytes.Equal(c.RawIssuer, c.RawSubject) }
 
 // isStorableName reports whether name is a valid, non-empty host name that is already normalized, for example to lower case.
 func isStorableName(name string) bool {
@@ -217,7 +214,7 @@ func (m *Manager) whyKeepCurrent(r *replica.Record, imported replica.Issued, imp
 		return errors.New("it has this certificate already")
 	case !importedLeaf.NotAfter.After(current.NotAfter):
 		return fmt.Errorf("it has a certificate that lasts until %s", formatTime(current.NotAfter))
-	case isSelfSigned(importedLeaf) && !isSelfSigned(current):
+	case pki.IsSelfSigned(importedLeaf) && !pki.IsSelfSigned(current):
 		return errors.New("it has a valid certificate from a CA, and this one is self-signed")
 	case m.isPubliclyTrusted(r.Issued.Chain, now) && !m.isPubliclyTrusted(imported.Chain, now):
 		return errors.New("it has a valid certificate from a public CA, and this one is from a private CA")

@@ -1,9 +1,11 @@
 package admission
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
@@ -200,12 +202,16 @@ func (v *Validator) pathTypeProblems(build *compose.Result, object snapshot.Obje
 			if !hasStrictType || p.Path == "" || plainPath.MatchString(p.Path) {
 				continue
 			}
+			fix := "write pathType: ImplementationSpecific"
+			if prefix, isGlob := strings.CutSuffix(p.Path, "/*"); isGlob && plainPath.MatchString(prefix+"/") {
+				fix = "write the Prefix " + problem.Quote(cmp.Or(prefix, "/")) + ", which also matches all paths below it"
+			}
 			problems = append(problems, problem.Problem{
 				Object: problem.ObjectOf(ingress.Kind, &in.Meta), Field: fmt.Sprintf("spec.rules[%d].http.paths[%d].path", i, k),
 				Reason: problem.InvalidPath,
 				Message: fmt.Sprintf(
-					"path %s cannot be used with pathType %s, which admits only letters, digits and \"/._-\" (strict-validate-path-type); "+
-						"write pathType: ImplementationSpecific", problem.Quote(p.Path), *p.PathType),
+					"path %s cannot be used with pathType %s, which admits only letters, digits and \"/._-\" (strict-validate-path-type); %s",
+					problem.Quote(p.Path), *p.PathType, fix),
 			})
 		}
 	}

@@ -1,10 +1,13 @@
 package claim
 
 import (
+	"cmp"
+	"fmt"
 	"strconv"
 	"strings"
 
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 // Host holds the paths that one object, such as an Ingress or an HTTPRoute, requests (claims) for a hostname. For example, an Ingress
@@ -92,6 +95,20 @@ func (m *Match) HasOnlyPlainCharacters() bool {
 		}
 	}
 	return true
+}
+
+// WhyLiteral returns a warning with its fix if a path that is matched as plain text looks like a pattern, and otherwise "". regexAdvice
+// says how the object asks for a regular expression.
+func (m *Match) WhyLiteral(regexAdvice string) string {
+	// Plain paths have "$", "+" and parentheses too, such as those of OData.
+	looksLikePattern := strings.ContainsAny(m.Value, `*|^\[{`) || strings.Contains(m.Value, ".+") || strings.HasSuffix(m.Value, "$")
+	if m.Regex || !looksLikePattern {
+		return ""
+	}
+	prefix := strings.TrimRight(m.Value[:strings.IndexAny(m.Value, `*|^\[{(+$`)], "./")
+	return fmt.Sprintf(
+		"the path %s is matched as plain text, not as a pattern; write the prefix %s, which also matches all paths below it, or %s",
+		problem.Quote(m.Value), problem.Quote(cmp.Or(prefix, "/")), regexAdvice)
 }
 
 // Filters respond to a request, or change it, before it reaches the backend. The zero value does nothing.

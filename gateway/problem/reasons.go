@@ -36,6 +36,8 @@ const (
 	NoRules Reason = "NoRules"
 	// InvalidHost: a host is not a DNS name or a one-label wildcard.
 	InvalidHost Reason = "InvalidHost"
+	// LiteralPath: a path looks like a pattern, but is matched as plain text.
+	LiteralPath Reason = "LiteralPath"
 	// InvalidPath: a path does not begin with "/", is too long or holds control bytes.
 	InvalidPath Reason = "InvalidPath"
 	// InvalidRegex: the proxy's PCRE does not accept the path as a regular expression.
@@ -153,6 +155,8 @@ const (
 	CertificateNotRenewed Reason = "CertificateNotRenewed"
 	// CertificateExpired: a certificate has expired; it is served unless the host has a better one.
 	CertificateExpired Reason = "CertificateExpired"
+	// IntermediateMissing: a certificate is served without the intermediate CA that has signed it, so many clients reject it.
+	IntermediateMissing Reason = "IntermediateMissing"
 	// CertificateNotYetValid: a certificate is not valid yet; it is served unless the host has a better one.
 	CertificateNotYetValid Reason = "CertificateNotYetValid"
 	// TLSHostUnused: spec.tls lists a host that no rule of the Ingress uses, or lists no hosts for a rule that matches every host.

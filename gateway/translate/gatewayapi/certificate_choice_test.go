@@ -174,7 +174,7 @@ func TestAnIngressFallsBackToTheDefaultCertificate(t *testing.T) {
 	s.ClockOffset = 2 * time.Hour
 	r := s.Build()
 	problems := string(composetest.Problems(r))
-	if got := r.Model.Hosts[0].Certificate; got != "b/cert" || !strings.Contains(problems, "Secret a/own data[tls.crt]: CertificateExpired") {
+	if got := r.Model.Hosts[0].Certificate; got != "b/cert" || !strings.Contains(problems, "spec.tls[0].secretName: CertificateExpired") {
 		t.Errorf("the host has %q, want the default certificate and a warning about the Secret:\n%s", got, problems)
 	}
 }

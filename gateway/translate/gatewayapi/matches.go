@@ -110,6 +110,9 @@ func (m *matchReader) readPath(kind gatewayv1.PathMatchType, text string) {
 	case kind == gatewayv1.PathMatchExact, kind == gatewayv1.PathMatchPathPrefix:
 		m.Exact = kind == gatewayv1.PathMatchExact
 		m.readPlainPath(text)
+		if why := m.WhyLiteral("the type RegularExpression"); why != "" && !strings.Contains(text, "%") { // An escaped "*" is meant literally.
+			m.ctx.claim.Problems = append(m.ctx.claim.Problems, m.ctx.claim.Warning(m.field+".path.value", problem.LiteralPath, why))
+		}
 	default:
 		m.reportInvalid("path.type", "%s is not a type of path; write Exact, PathPrefix or RegularExpression", problem.Quote(string(kind)))
 		m.setUnparsedPath(text)

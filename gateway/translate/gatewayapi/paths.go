@@ -20,6 +20,8 @@ const (
 	maxRuleWeight   = 1_000_000
 )
 
+const noWeightMessage = "all weights are 0, so no backend gets traffic; give at least one of them a weight above 0"
+
 // requestRule is the common form of an HTTPRoute rule and a GRPCRoute rule.
 // It is translated to one claim.Path for each combination of a match and a backend. A claim.Path is headgate's routing rule for all
 // kinds of objects: one match, its filters and one backend. The paths that share a match are the "variants" of a traffic split.
@@ -115,6 +117,10 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	whyInvalid := r.resolveBackends(ctx, settings)
 	if !settingsAreValid {
 		whyInvalid = "the timeouts, retry or sessionPersistence of the rule are invalid"
+	}
+	hasWeight := func(b ruleBackend) bool { return valueOr(b.ref.Weight, 1) != 0 }
+	if len(r.backends) > 0 && !slices.ContainsFunc(r.backends, hasWeight) {
+		ctx.warn(r.field+".backendRefs", noWeightMessage)
 	}
 	unenforceableReason := r.findUnenforceableCheck(ctx)
 	// headgate.yaml can attach policies to a "section" of a route, which is a rule's name or its index. Store both in ctx, because

@@ -125,5 +125,8 @@ func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachmen
 		}
 		secured = append(secured, b)
 	}
+	if plain == nil {
+		ctx.warn("spec.rules[0].backendRefs", noWeightMessage)
+	}
 	return plain, secured
 }

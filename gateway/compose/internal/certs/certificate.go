@@ -23,6 +23,8 @@ type Certificate struct {
 	Algorithm string
 	// staging is set if it comes from the staging environment of a CA.
 	staging bool
+	// missingIssuer is the name of the intermediate CA that the chain lacks, or "".
+	missingIssuer string
 }
 
 // Parse parses a TLS Secret. An error says which entry is wrong and how to fix it, and never quotes the Secret's contents.
@@ -43,6 +45,9 @@ func Parse(s *snapshot.Secret) (*Certificate, error) {
 	_, marked := s.Data[claim.StagingMark]
 	markedByHeadgate := marked && s.Namespace == claim.IssuedNamespace
 	out.staging = markedByHeadgate || pki.FromStaging(leaf)
+	if pair.LacksIntermediate(s.Data["ca.crt"]) {
+		out.missingIssuer = leaf.Issuer.String()
+	}
 	if len(out.Names) == 0 {
 		out.Names = []string{leaf.Subject.CommonName}
 		out.IPOnly = len(leaf.IPAddresses) > 0

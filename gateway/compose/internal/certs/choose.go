@@ -6,7 +6,6 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
-	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -113,41 +112,6 @@ func (c *Certificate) rankAt(now time.Time) Rank {
 func (c *Certificate) expiringFrom() time.Time {
 	lifetime := c.Model.NotAfter.Sub(c.Model.NotBefore)
 	return c.Model.NotAfter.Add(-min(expiringWindow, lifetime/10))
-}
-
-// ReplacementWarnings explains why another certificate is served instead of the one in a Secret. It returns nothing if the Secret has
-// no certificate, or if clients would still accept it.
-func (st *Stage) ReplacementWarnings(key snapshot.Key) []problem.Problem {
-	cert, _ := st.Read(key) // a broken Secret is reported by the object that references it
-	if cert == nil {
-		return nil
-	}
-	const instead = "a better certificate is served in its place"
-	if st.RankOf(cert) == Staging {
-		return st.secretWarning(key, problem.InvalidCertificate,
-			"the certificate is from a staging CA, which clients do not trust; "+instead+"; order it from the production CA")
-	}
-	return st.validityWarnings(key, cert, instead)
-}
-
-// validityWarnings reports a certificate that has expired or is not valid yet. effect says what clients get.
-func (st *Stage) validityWarnings(key snapshot.Key, cert *Certificate, effect string) []problem.Problem {
-	from := cert.Model.NotBefore
-	until := cert.Model.NotAfter
-	switch {
-	case st.now.Before(from):
-		return st.secretWarning(key, problem.CertificateNotYetValid, fmt.Sprintf(
-			"the certificate is not valid before %s; %s; check the clock of its issuer", from.UTC().Format(time.RFC3339), effect))
-	case st.now.After(until):
-		return st.secretWarning(key, problem.CertificateExpired, fmt.Sprintf(
-			"the certificate expired at %s; %s; renew it", until.UTC().Format(time.RFC3339), effect))
-	}
-	return nil
-}
-
-func (st *Stage) secretWarning(key snapshot.Key, reason problem.Reason, message string) []problem.Problem {
-	secret := problem.ObjectOf("Secret", &st.Inputs.Secrets[key].Meta)
-	return []problem.Problem{problem.New(secret, "data[tls.crt]", reason, message).AsWarning()}
 }
 
 // NotRenewedWarning returns the first part of the warning about an ACME certificate that is still served, but is no longer renewed.

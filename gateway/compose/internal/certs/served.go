@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose/internal/collection"
 	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/model"
@@ -80,7 +81,15 @@ func (st *Stage) certificateForModel(key snapshot.Key) (*model.Certificate, []pr
 		return st.keepCurrentEntry(key), []problem.Problem{p}
 	}
 	delete(st.keepCurrentEntries, key)
-	return cert.Model, st.validityWarnings(key, cert, "it is still served")
+	// No Ingress or Gateway names a default certificate or one from ACME, so the Secret itself gets their warnings.
+	isUnnamed := key.Namespace == claim.IssuedNamespace
+	for class := range st.countedAsDefaultUser {
+		isUnnamed = isUnnamed || st.Options.Settings.DefaultCertificateOf(class) == ID(key)
+	}
+	if !isUnnamed {
+		return cert.Model, nil
+	}
+	return cert.Model, st.ServedWarnings(User{Object: problem.ObjectOf("Secret", &secret.Meta), Field: "data[tls.crt]"}, key)
 }
 
 // keepCurrentEntry returns the entry for an invalid Secret, which tells the proxy to keep the certificate that it has. The entry is cached,

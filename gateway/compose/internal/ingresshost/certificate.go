@@ -34,10 +34,10 @@ type tlsCandidate struct {
 
 // configuredCertificate returns the certificate of the oldest Ingress that configures TLS for the host, and whether there is such an
 // Ingress. An empty ID means the default certificate.
-func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
+func (ib *ingressBuild) configuredCertificate() (model.CertificateID, certs.User, bool) {
 	if ib.Name == model.AnyHost { // the catch-all host, which serves the rules without a hostname
 		ib.warnOfCatchAllSecrets()
-		return "", false // No certificate is valid for every hostname.
+		return "", certs.User{}, false // No certificate is valid for every hostname.
 	}
 	// ib.entries holds the host's Ingresses, oldest first, so the first one with a matching section wins. The loop still visits the rest, for
 	// two reasons:
@@ -61,7 +61,12 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		}
 	}
 	if winner.ingress == nil {
-		return ib.borrowCertificate() // No Ingress configures TLS for the host, but a wildcard's certificate or the default one may fit.
+		id, hasTLS := ib.borrowCertificate() // No Ingress configures TLS for the host, but a wildcard's certificate or the default one may fit.
+		if id == "" || len(ib.entries) == 0 {
+			return id, certs.User{}, hasTLS
+		}
+		borrower := ib.entries[0].Served
+		return id, certs.User{Object: problem.ObjectOf(borrower.Kind, borrower.Meta), Field: borrower.Object.RulesField()}, hasTLS
 	}
 	oldest := ib.entries[0] // This is not the winner if the oldest Ingress has no section for the host.
 	if winner.section.Secret != "" && ib.mustKeepDefaultCertificate(oldest, winner) {
@@ -70,9 +75,12 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 				"%s is older and serves host %q with the default certificate, which is valid for it, so Secret %s is not used; "+
 					"remove the name of the Secret here",
 				oldest.Served.Key(), ib.Name, winner.secret())))
-		return "", true
+		return "", certs.User{}, true
 	}
-	return ib.certificateOf(winner), true
+	user := certs.User{
+		Object: problem.ObjectOf(winner.ingress.Kind, winner.ingress.Meta), Field: winner.ingress.Object.TLSFields(winner.section.Index).Secret,
+	}
+	return ib.certificateOf(winner), user, true
 }
 
 // mustKeepDefaultCertificate reports whether the Secret of c must be ignored. One namespace must not replace a certificate that works for

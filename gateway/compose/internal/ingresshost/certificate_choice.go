@@ -24,7 +24,7 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// lists, to see afterwards which warnings are new, and whether it has read a Secret.
 	firstNewProblem := len(ib.Problems)
 	secretsBefore := len(ib.SeenSecrets)
-	secretCertID, hasTLS := ib.configuredCertificate() // The ID is "" if the host would get the default certificate.
+	secretCertID, user, hasTLS := ib.configuredCertificate() // The ID is "" if the host would get the default certificate.
 	// ib.entries lists the host's Ingresses, oldest first.
 	if len(ib.entries) == 0 {
 		return secretCertID, hasTLS
@@ -64,6 +64,9 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		return secretCertID, hasTLS
 	}
 	chosenID := certs.ID(choice.Key)
+	if chosenID == secretCertID {
+		ib.Problems = append(ib.Problems, ib.stage.certs.ServedWarnings(user, choice.Key)...)
+	}
 	if acmeRequester != nil {
 		return chosenID, true
 	}
@@ -72,7 +75,7 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	//
 	// Another certificate may have been chosen over the host's Secret, for example because that one has expired. Tell the user why.
 	if secretCertID != "" && chosenID != secretCertID {
-		ib.Problems = append(ib.Problems, ib.stage.certs.ReplacementWarnings(certs.KeyOf(secretCertID))...)
+		ib.Problems = append(ib.Problems, ib.stage.certs.ReplacementWarnings(user, certs.KeyOf(secretCertID))...)
 	}
 	// secretCertID is also "" if the Ingress names a Secret that is missing, or is for another host. Only the warning reveals that case.
 	namesSecret := secretCertID != "" || hadSecretWarning

@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/compose/internal/routing"
 	"headgate/gateway/compose/internal/urlmatch"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 // This file decides how, and in which order, the Ingress paths of one hostname are matched. It imitates ingress-nginx, but never lets
@@ -58,6 +59,7 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 		}
 	}
 	if !ingressesWithRegexes.isEnabled() {
+		ib.warnOfLiteralPaths(candidates)
 		slices.SortFunc(candidates, comparePaths)
 		return candidates
 	}
@@ -65,6 +67,7 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	// ingressesWithRegexes answers the first question, and regexMode the second.
 	regexMode := slices.ContainsFunc(candidates, ib.enablesRegexMode)
 	unaffected, regexPaths := ib.splitByMatching(candidates, &ingressesWithRegexes, regexMode)
+	ib.warnOfLiteralPaths(unaffected)
 	unaffected = withDuplicatesOfExactPaths(unaffected, regexPaths)
 	// Resolve the overlaps that the conversion to regexes has created.
 	regexPaths = ib.dropCoveredRegexes(unaffected, regexPaths)
@@ -80,6 +83,15 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 		exactCount++
 	}
 	return slices.Concat(unaffected[:exactCount], regexPaths, unaffected[exactCount:])
+}
+
+func (ib *ingressBuild) warnOfLiteralPaths(candidates []candidate) {
+	for i := range candidates {
+		c := &candidates[i]
+		if why := c.Path.WhyLiteral(`a regular expression with the annotation use-regex: "true"`); why != "" {
+			ib.Problems = append(ib.Problems, c.Version.Warning(c.Version.Object.PathFields(c.Path.Position).Match, problem.LiteralPath, why))
+		}
+	}
 }
 
 // splitByMatching separates the unaffected paths from the others, which it converts to regexes. A protected unaffected path is returned in

@@ -25,6 +25,10 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 	l.certificateSecrets = g.chooseOffered(l) // the Secrets in certificateRefs, or one certificate from ACME
 	for _, key := range l.certificateSecrets {
 		g.loadCertificate(l, key, faults)
+		if key.Namespace != claim.IssuedNamespace {
+			user := certs.User{Object: l.Owner, Field: l.Field + ".tls.certificateRefs"}
+			g.problems = append(g.problems, g.certs.ServedWarnings(user, key)...)
+		}
 	}
 	if len(l.usableCertificates) == 0 {
 		l.handleMissingCertificate(faults)
