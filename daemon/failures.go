@@ -36,6 +36,10 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 		loopStatus := rp.syncer.loop.Status() // the reconcile loop's last Kubernetes objects, and the configuration built from them
 		if loopStatus.Result != nil && loopStatus.Objects != nil {
 			rp.inputs.source.reportTraffic(ctx, symptoms.Events(&rp.telemetry.traffic, loopStatus.Result, loopStatus.Objects))
+			queryCtx, cancel := context.WithTimeout(ctx, trafficEventInterval)
+			failingPods := symptoms.FailingPodEvents(queryCtx, rp.telemetry.plane.control, loopStatus.Result, loopStatus.Objects)
+			cancel()
+			rp.inputs.source.reportTraffic(ctx, failingPods)
 		}
 	}
 }

@@ -70,7 +70,11 @@ func (rp *reporter) observeSymptoms() health.List {
 		}
 	}
 	slowBuilds := rp.syncer.buildTimer.Conditions(now)
-	return slices.Concat(lossConditions, s.failingRoutes, slowBuilds)
+	var unpublished health.List
+	if hasBuild {
+		unpublished = symptoms.UnpublishedAddress(rp.env.active.Load().config, loopStatus.Result, loopStatus.Objects)
+	}
+	return slices.Concat(lossConditions, s.failingRoutes, slowBuilds, unpublished)
 }
 
 // lossFile returns the file that preserves reported losses across a restart. It is in the runtime folder, so that a slow disk cannot

@@ -20,6 +20,7 @@ const (
 	StateIncomplete        Code = "StateIncomplete"
 	ChangePending          Code = "ChangePending"
 	BuildSlow              Code = "BuildSlow"
+	AddressNotPublished    Code = "AddressNotPublished"
 )
 
 // sourceKinds returns the catalog entries for these codes. In each entry:
@@ -110,6 +111,11 @@ func sourceKinds() []Kind {
 			Code: ChangePending, Severity: Warning, Degrades: true, Topic: TopicHost,
 			Meaning: "`status --wait` has timed out before the newest state was in force.",
 			Remedy:  "headgate status --wait",
+		},
+		{
+			Code: AddressNotPublished, Severity: Warning, Topic: TopicHost,
+			Meaning: "The hosts have a VIP, but Ingresses get no address in their status. Set `publish.addresses`, and then reload.",
+			Remedy:  "headgate reload",
 		},
 		{
 			Code: BuildSlow, Severity: Warning, Topic: TopicHost,

@@ -53,12 +53,17 @@ func IgnoredIngresses(built *compose.Result, objects *snapshot.Snapshot) (list [
 	return list
 }
 
-// describeClass says why the class of an Ingress does not select headgate. spec.ingressClassName overrides the legacy annotation.
-func describeClass(ing *snapshot.Ingress) string {
-	class := ing.Annotations[annotations.IngressClass]
+// classOf lets spec.ingressClassName override the legacy annotation.
+func classOf(ing *snapshot.Ingress) string {
 	if name := ing.Spec.IngressClassName; name != nil && *name != "" {
-		class = *name
+		return *name
 	}
+	return ing.Annotations[annotations.IngressClass]
+}
+
+// describeClass says why the class of an Ingress does not select headgate.
+func describeClass(ing *snapshot.Ingress) string {
+	class := classOf(ing)
 	if class == "" {
 		return "it names no class"
 	}

@@ -9,6 +9,7 @@ local json = require "headgate.control.json"
 local _M = {}
 
 local UPSTREAMS_PER_YIELD = 32
+local MAX_EJECTING = 20
 -- The second argument of runtime:describe_peer() says whether the peer is draining, like a pod that is shutting down.
 local DRAINING, NOT_DRAINING = true, false
 
@@ -110,10 +111,28 @@ function _M.new(deps, http)
         return send_object_with_list({ revision = deps.state:committed() }, "upstreams", summaries)
     end
 
+    -- The daemon asks every few seconds, so the dict is searched only while peers fail.
+    local function send_ejecting_upstreams()
+        local summaries = {}
+        if deps.peers.ejections:has_recent_event() then
+            local _, with_ejection = deps.peers:list_used_upstreams(deps.yield)
+            for id in pairs(with_ejection) do
+                summaries[#summaries + 1] = describe_upstream(id, true)
+                if #summaries == MAX_EJECTING then
+                    break
+                end
+            end
+        end
+        return send_object_with_list({ revision = deps.state:committed() }, "upstreams", summaries)
+    end
+
     local function get_peers()
-        local id = ngx.req.get_uri_args().upstream
-        if id then
-            return send_upstream(id)
+        local args = ngx.req.get_uri_args()
+        if args.upstream then
+            return send_upstream(args.upstream)
+        end
+        if args.ejecting then
+            return send_ejecting_upstreams()
         end
         return send_used_upstreams()
     end

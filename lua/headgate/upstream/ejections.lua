@@ -77,6 +77,11 @@ function _M:publish(peer_key)
     end
 end
 
+--- Report whether the state of any peer has changed within EVENT_SECONDS.
+function _M:has_recent_event()
+    return self.dict:get("event/" .. (self.dict:get("events") or 0)) ~= nil
+end
+
 --- Ask all workers to report the successes of a peer, for WATCH_SECONDS and then until their next success.
 --
 -- The dict entry stays for as long as the count of failures, which is far beyond the end of the watch. For example, an idle worker may read

@@ -122,6 +122,13 @@ func (c *Client) Overview(ctx context.Context) (Overview, error) {
 	return o, err
 }
 
+// Ejecting is a cheap form of Overview, with only some upstreams that have an ejected endpoint. A proxy of release 0.5 lists all.
+func (c *Client) Ejecting(ctx context.Context) (Overview, error) {
+	var o Overview
+	err := c.getPeers(ctx, "/v1/peers?ejecting=1", &o)
+	return o, err
+}
+
 func (c *Client) getPeers(ctx context.Context, path string, v any) error {
 	resp, err := c.call(ctx, controlRequest{method: http.MethodGet, path: path, limit: maxPeersBytes})
 	if err != nil {

@@ -121,6 +121,9 @@ func sourceCauses() []cause {
 		}},
 		{health.StateIncomplete, statusFails, func(h *host) { h.Ready = false }},
 		{health.ChangePending, statusFails, func(h *host) { h.Pending = []string{"a sync run is under way"} }},
+		{health.AddressNotPublished, noFailure, func(h *host) { // The tests of ops/symptoms cause it.
+			h.Conditions.Add(health.AddressNotPublished, "Ingresses get no address")
+		}},
 		{health.BuildSlow, noFailure, func(h *host) { h.builds.Start(h.Time.Add(-time.Minute)) }},
 	}
 }
