@@ -198,7 +198,7 @@ func TestNewIngresses(t *testing.T) {
 		{ingress("", "shop.test", "/"), "refuse PathConflict"}, // shop/first already serves this path
 		{ingress("", "shop.test", "/other")},
 		// A Prefix path must not contain the characters of a regular expression. The path of an ACME challenge is accepted as an Exact path.
-		{regexAsPrefix, "refuse InvalidPath"},
+		{regexAsPrefix, "refuse InvalidPath", "warn LiteralPath"},
 		{withPath("Exact", "/.well-known/acme-challenge/a_B-1")},
 
 		// A missing dependency is only a warning, because it may be created later. No object with the name "later" exists.
