@@ -84,6 +84,14 @@ func (k Key) Description() string {
 	return byKey[k.Name]
 }
 
+// Choices returns all values of a boolean or an enumeration, and nil for any other key.
+func (k Key) Choices() []string {
+	if k.fieldIn(new(Config)).Kind() == reflect.Bool {
+		return []string{"true", "false"}
+	}
+	return slices.Clone(k.enum)
+}
+
 // fieldIn returns the key's field in c.
 func (k Key) fieldIn(c *Config) reflect.Value { return reflect.ValueOf(c).Elem().FieldByIndex(k.index) }
 

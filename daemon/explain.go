@@ -55,5 +55,6 @@ func (s *explainService) explainRequest(ctx context.Context, request explain.Que
 		Now:              time.Now(),
 		Observe:          s.observeStreams,
 		History:          s.history,
+		ControlPlane:     controlPlaneOf(s.currentConfig().config),
 	})
 }

@@ -18,7 +18,7 @@ import (
 
 const (
 	trafficEventInterval = 4 * time.Second
-	maxIgnoredIngresses  = 5
+	maxIgnoredObjects    = 5
 )
 
 // writeTrafficEvents periodically creates Kubernetes Events that tell the owners of routes why their requests fail.
@@ -73,11 +73,12 @@ func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.C
 		s.FailedRequests = local[:min(len(local), maxFailingRoutes)]
 	}
 	s.IgnoredIngresses = rp.ignoredIngresses()
+	s.IgnoredServices = rp.ignoredServices()
 	return s
 }
 
 func isSameCondition(a, b health.Condition) bool {
-	return a.Code == b.Code && a.Subject == b.Subject && a.Remedy == b.Remedy
+	return a.Code == b.Code && a.Subject == b.Subject && a.Remedy == b.Remedy && a.ProblemID == b.ProblemID
 }
 
 // ignoredIngresses returns one line for each of the first few Ingresses that headgate does not serve, with the reason.
@@ -88,10 +89,21 @@ func (rp *reporter) ignoredIngresses() (lines []string) {
 	}
 	all := symptoms.IgnoredIngresses(loopStatus.Result, loopStatus.Objects)
 	for i, ignored := range all {
-		if i == maxIgnoredIngresses {
+		if i == maxIgnoredObjects {
 			return append(lines, fmt.Sprintf("and %d more", len(all)-i))
 		}
 		lines = append(lines, fmt.Sprintf("Ingress %s/%s: %s", ignored.Object.Namespace, ignored.Object.Name, ignored.Why))
+	}
+	return lines
+}
+
+func (rp *reporter) ignoredServices() (lines []string) {
+	all := rp.unclaimedServices()
+	for i, service := range all {
+		if i == maxIgnoredObjects {
+			return append(lines, fmt.Sprintf("and %d more: headgate services", len(all)-i))
+		}
+		lines = append(lines, fmt.Sprintf("Service %s: %s", service.FullName(), service.Reason))
 	}
 	return lines
 }

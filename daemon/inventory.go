@@ -34,7 +34,7 @@ func (srv *apiServer) inventoryOperations() []api.Operation {
 
 type routesQuery struct {
 	api.Paging        // the search words (Q), a limit and an offset
-	Troubled   bool   `query:"troubled" doc:"Only routes that have problems or answer 503."`
+	Troubled   bool   `query:"troubled" doc:"Only routes that have problems or whose requests fail."`
 	Sort       string `query:"sort" doc:"rate, errors or p99, the highest first. By default, hosts are sorted by name."`
 }
 
@@ -47,6 +47,7 @@ func (rp *reporter) routeTable() (t routes.Table, hasSettings bool) {
 
 func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.Route], error) {
 	table, _ := srv.reporter.routeTable()
+	table = table.WithFailures(srv.telemetry.traffic.Failures())
 	limit := in.End() + 1 // everything up to the end of this page, and one more route to find out whether there is a next page
 	matches, total, err := table.Search(routes.Query{Words: in.Q, Troubled: in.Troubled, Sort: in.Sort}, limit)
 	if err != nil {
@@ -77,7 +78,7 @@ func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail,
 	if !found {
 		return routes.Detail{}, api.Errorf(http.StatusNotFound, "host %q has no route with the %s path %q", in.Host, pathType, in.Path)
 	}
-	detail := table.Detail(hit)
+	detail := table.WithFailures(srv.telemetry.traffic.Failures()).Detail(hit)
 	if hasSettings {
 		detail.Settings = table.Settings(hit, srv.env.defaultMaxBodyBytes())
 	}

@@ -10,6 +10,8 @@ import (
 
 	"headgate/api"
 	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
@@ -38,6 +40,12 @@ type servicesPage struct {
 
 func (srv *apiServer) listServices(ctx context.Context, in api.Narrowing) (servicesPage, error) {
 	list, err := srv.reporter.services(ctx)
+	controlPlane, _ := controlPlaneOf(srv.env.active.Load().config).Describe(ctx)
+	if err != nil && len(controlPlane) > 0 { // This VIP matters most while the cluster cannot be read.
+		list, err = services.List{Pools: []services.Pool{}, Notes: []string{err.Error()}}, nil
+	}
+	// These entries stay out of the metrics, so that a Service that is not meant for headgate raises no alert.
+	list.Services = slices.Concat(controlPlane, list.Services, srv.reporter.unclaimedServices())
 	// Narrow applies the caller's search text and paging. The callback returns the text of a service that is searched.
 	page := api.Narrow(in, list.Services, func(s services.Service) string {
 		return fmt.Sprintf("%s %s/%s %s %d/%s %s %s %s %s",
@@ -71,6 +79,22 @@ func (rp *reporter) services(ctx context.Context) (services.List, error) {
 		}
 	}
 	return list, nil
+}
+
+func (rp *reporter) unclaimedServices() []services.Service {
+	objects := rp.syncer.loop.Status().Objects
+	if objects == nil {
+		return nil
+	}
+	return services.Unclaimed(objects.Services, rp.env.active.Load().config.LoadBalancer)
+}
+
+func controlPlaneOf(c config.Config) services.ControlPlane {
+	return services.ControlPlane{ControlPlane: c.VIP.ControlPlane, FetchStatus: func(ctx context.Context) (vipclient.Status, error) {
+		ctx, cancel := context.WithTimeout(ctx, statsTimeout)
+		defer cancel()
+		return vipclient.FetchStatus(ctx, vipclient.PathsOf(c))
+	}}
 }
 
 func (rp *reporter) serviceMetrics(ctx context.Context) admin.Collector {

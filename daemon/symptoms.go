@@ -92,7 +92,7 @@ func (s *symptomState) dismissLosses(gracePeriod time.Duration) bool {
 }
 
 // whyClosed returns the reason why the gateway itself rejects all requests of a route (fails closed), or "".
-func (rp *reporter) whyClosed(key traffic.RouteKey) string {
+func (rp *reporter) whyClosed(key traffic.RouteKey) (why, problemID string) {
 	table, _ := rp.routeTable()
 	return table.ClosedReason(key)
 }

@@ -166,7 +166,7 @@ func TestDegraded(t *testing.T) {
 		"update failed": {func(s *Status) { s.Error = "x" }, "retried: x"},
 		"not ready":     {func(s *Status) { s.Ready = false }, "a complete state yet"},
 		"silent worker": {func(s *Status) { s.Proxy.Workers[0].SeenMs = 16_000 }, "worker 8 hangs"}, // the limit is 15 s
-		"worker errors": {func(s *Status) { s.Proxy.Workers[0].Errors = []string{"a", "b"} }, "worker 8 reports 2 errors"},
+		"worker errors": {func(s *Status) { s.Proxy.Workers[0].Errors = []string{"a", "b"} }, "worker 8 reports errors"},
 		"same versions": {func(s *Status) {
 			s.BinaryVersion, s.VIPProcess, s.StreamProcess = s.Version, &Process{Version: s.Version}, &Process{Version: s.Version}
 		}, ""},

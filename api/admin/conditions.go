@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/group/drift"
 	"headgate/internal/health"
 	"headgate/internal/metric"
 	"headgate/internal/shell"
@@ -86,7 +87,7 @@ func (s Status) workerConditions() (list health.List) {
 	for _, worker := range s.Proxy.Workers {
 		pid := strconv.Itoa(worker.PID)
 		if len(worker.Errors) > 0 {
-			list = append(list, health.New(health.WorkerErrors, "worker %s reports %d errors", pid, len(worker.Errors)).About(pid))
+			list = append(list, health.New(health.WorkerErrors, "worker %s reports errors", pid).About(pid))
 		}
 		if worker.SeenMs > hungAfter.Milliseconds() { // SeenMs is the time since the worker last reported.
 			c := health.New(health.WorkerHung, "worker %s hangs, and so do its connections: run `kill -KILL %[1]s`, and nginx replaces it", pid)
@@ -175,7 +176,11 @@ func (s Status) configConditions() (list health.List) {
 
 func (g Group) conditions() (list health.List) {
 	for _, difference := range g.Differences {
-		list = append(list, health.New(health.HostsDiffer, "%s", difference).About(firstOrEmpty(difference.Hosts)))
+		c := health.New(health.HostsDiffer, "%s", difference).About(firstOrEmpty(difference.Hosts))
+		if difference.Part == drift.Configuration || difference.Part == drift.Files {
+			c = c.WithRemedy("headgate reload  # on the host that is wrong, after you have corrected its files")
+		}
+		list = append(list, c)
 	}
 	// Report each host with which this host cannot exchange its counters.
 	for _, host := range slices.Sorted(maps.Keys(g.Replication.ErrorsByHost)) {

@@ -40,6 +40,8 @@ type Status struct {
 	FailedRequests []failure.Summary `json:"failedRequests,omitempty"`
 	// IgnoredIngresses describes a few Ingresses that no controller seems to serve, such as those without a class.
 	IgnoredIngresses []string `json:"ignoredIngresses,omitempty"`
+	// IgnoredServices describes a few Services of type LoadBalancer to which no controller gives an address.
+	IgnoredServices []string `json:"ignoredServices,omitempty"`
 
 	Source   Source   `json:"source"`
 	Revision Revision `json:"revision"`
@@ -328,17 +330,34 @@ func (p Problem) Object() string {
 	return name
 }
 
-// Line formats the problem as "SEVERITY OBJECT FIELD: REASON: MESSAGE". It omits the field if the message already names it.
-func (p Problem) Line() string {
-	where := p.Object()
-	if p.Field != "" && !problem.StartsWithField(p.Message, p.Field) {
-		where += " " + p.Field
+// ID tells a problem apart from the other problems of a status.
+func (p Problem) ID() string {
+	return strings.Join([]string{p.Kind, p.Namespace, p.Name, p.Field, p.Reason}, "/")
+}
+
+// Severity rates the problem on the scale of the conditions.
+func (p Problem) Severity() health.Severity {
+	if p.Warning {
+		return health.Warning
 	}
+	return health.Critical
+}
+
+// Place returns the object and the field. It omits the field if the message already names it.
+func (p Problem) Place() string {
+	if p.Field == "" || problem.StartsWithField(p.Message, p.Field) {
+		return p.Object()
+	}
+	return p.Object() + " " + p.Field
+}
+
+// Line formats the problem as "SEVERITY PLACE: REASON: MESSAGE".
+func (p Problem) Line() string {
 	severity := "problem"
 	if p.Warning {
 		severity = "warning"
 	}
-	return OneLine(fmt.Sprintf("%s %s: %s: %s", severity, where, p.Reason, p.Message))
+	return OneLine(fmt.Sprintf("%s %s: %s: %s", severity, p.Place(), p.Reason, p.Message))
 }
 
 // Certificate is a TLS certificate that the host serves.

@@ -82,12 +82,11 @@ func (s Status) poorHealthCondition() health.Condition {
 	assessment := s.Grade
 	// A VIP process of an older release sends no grade. It hands its VIPs over only when it is down.
 	ownGrade := cmp.Or(assessment.Grade, grade.Down)
-	command := "headgate status"
+	command := health.RunDoctor
 	if assessment.Has(grade.NodesUnreachable) {
 		command = "headgate reach" // diagnoses the network path into the cluster
 	}
-	condition := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s; see '%s'",
-		ownGrade, s.DegradedReason, command)
+	condition := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s", ownGrade, s.DegradedReason)
 	return condition.WithRemedy(command)
 }
 

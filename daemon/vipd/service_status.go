@@ -21,8 +21,6 @@ import (
 //   - A setting of this host, an "obstacle", keeps the valid service from working (s.blocked).
 //   - A firewall drops its forwarded packets, which the kernel's counters reveal (s.counters).
 
-const seeDoctor = ": see 'headgate doctor'"
-
 // status returns the state and the problems of the forwarded TCP and UDP services, or nil if there are no services.
 // groupStatus is the status of the virtual IPs and of the other hosts.
 func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
@@ -73,7 +71,10 @@ func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
 		addOutage(health.ForwardingFailed, groupStatus.OccupiedText(mac, occupied[mac]...))
 	}
 	for _, drop := range counters.firewalled {
-		text := drop.String() + seeDoctor
+		text := drop.String()
+		if plane := s.process.config.VIP.ControlPlane; plane.Enabled() && plane.VIP().Is4() == drop.Family.Is4() {
+			text += ", including those to the control plane's VIP " + plane.VIP().String()
+		}
 		addOutage(health.ForwardingFirewalled, text)
 		status.Firewalled = append(status.Firewalled, text)
 	}
@@ -170,7 +171,7 @@ func (s *services) blockedHere(state *serviceState, key forward.Key) error {
 	if owner, _ := s.Owner(key.Address.Addr()); owner != s.process.host {
 		return nil
 	}
-	return errors.New(reason + seeDoctor)
+	return errors.New(reason)
 }
 
 // countActive counts the open connections of each service. It skips the entries that were replicated from other hosts for failover.

@@ -14,6 +14,7 @@ type Reason string
 // These are the reasons that Go code treats specially. Reasons returns the complete list.
 const (
 	RouteClosed       Reason = "route-closed"
+	NoEndpoints       Reason = "no-endpoints"
 	BodyTooLarge      Reason = "body-too-large"
 	ConnectionRefused Reason = "connection-refused"
 	Application400    Reason = "application-400"

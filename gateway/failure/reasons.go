@@ -37,12 +37,12 @@ func routingReasons() []Description {
 		{
 			Reason: RouteClosed, Class: Fault, Statuses: "500, 503",
 			Explanation: "the route fails closed, because an object that it needs is missing or invalid",
-			Advice:      "Fix the problem that the other Events of the route, or `headgate status`, report.",
+			Advice:      "Fix the problem that the other Events of the route, or `headgate routes HOSTNAME`, report.",
 		},
 		{
 			Reason: "not-loaded", Class: Fault, Statuses: "503",
 			Explanation: "the proxy has not loaded all settings of the route",
-			Advice:      "This should end within seconds. Otherwise, run `headgate status` on the edge host.",
+			Advice:      "This should end within seconds. Otherwise, read `journalctl -u headgate` on the edge host.",
 		},
 		{
 			Reason: "regex-failed", Class: Fault, Statuses: "500, 503",
@@ -77,7 +77,7 @@ func clientReasons() []Description {
 		{
 			Reason: "ambiguous-url", Class: Routine, Statuses: "400",
 			Explanation: "a backend could read the URL as one with other access rules",
-			Advice:      "Run `headgate explain` with the URL to see both readings.",
+			Advice:      "Have the client send the URL in its plain form, or give both paths the same checks.",
 		},
 		{
 			Reason: "request-header-too-large", Class: Routine, Statuses: "400, 414",
@@ -180,7 +180,7 @@ func limitReasons() []Description {
 func backendReasons() []Description {
 	return []Description{
 		{
-			Reason: "no-endpoints", Class: Fault, Statuses: "503", AboutBackend: true,
+			Reason: NoEndpoints, Class: Fault, Statuses: "503", AboutBackend: true,
 			Explanation: "the Service has no ready pod that the gateway can use",
 			Advice:      "Check the selector and targetPort of the Service, and the pods' readiness probes.",
 		},

@@ -50,7 +50,7 @@ func addressKinds() []Kind {
 		{
 			Code: VIPPending, Severity: Warning, Degrades: true, Topic: TopicVIP,
 			Meaning: "A VIP is about to be served: the VIP process is starting, or `vip.hook` is still running.",
-			Remedy:  "headgate status --wait",
+			Remedy:  "headgate vip status",
 		},
 		{
 			Code: VIPHookFailing, Severity: Critical, Degrades: true, Topic: TopicVIP,
@@ -115,7 +115,7 @@ func addressKinds() []Kind {
 		{
 			Code: HostGivesWay, Severity: Warning, Topic: TopicVIP,
 			Meaning: "The grade of this host is lowered, so healthier hosts get its addresses.",
-			Remedy:  "headgate status",
+			Remedy:  RunDoctor,
 		},
 		{
 			Code: HostDrained, Severity: Warning, Topic: TopicVIP,

@@ -61,7 +61,7 @@ func groupKinds() []Kind {
 		{
 			Code: HostsDiffer, Severity: Warning, Topic: TopicHost,
 			Meaning: "Another host has a different version, configuration or state.",
-			Remedy:  "headgate status  # on both hosts",
+			Remedy:  "journalctl -u headgate -n 50  # on both hosts",
 		},
 		{
 			Code: WrongCluster, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "behind",
@@ -76,7 +76,7 @@ func groupKinds() []Kind {
 		{
 			Code: RoutesMissing, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "behind",
 			Meaning: "This host has never had most of the routes that another host serves.",
-			Remedy:  "headgate status  # on both hosts",
+			Remedy:  "headgate routes  # on both hosts",
 		},
 		{
 			Code: BehindPartner, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "behind",
@@ -86,7 +86,7 @@ func groupKinds() []Kind {
 		{
 			Code: CountsNotShared, Severity: Warning, Topic: TopicHost,
 			Meaning: "Rate limits and sessions are not shared with another host.",
-			Remedy:  "headgate status  # on that host",
+			Remedy:  "journalctl -u headgate -n 50  # on that host",
 		},
 	}
 }

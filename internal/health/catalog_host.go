@@ -72,7 +72,7 @@ func hostKinds() []Kind {
 		{
 			Code: ResourceExhausted, Severity: Critical, Degrades: true, Topic: TopicHost,
 			Meaning: "The host rejects traffic for lack of a resource, such as connections. The message names the setting.",
-			Remedy:  "headgate status",
+			Remedy:  RunDoctor,
 		},
 		{
 			Code: DiskFull, Severity: Critical, Degrades: true, Topic: TopicHost, GradeFact: "disk",

@@ -36,7 +36,7 @@ func proxyKinds() []Kind {
 		{
 			Code: WorkerErrors, Severity: Warning, Degrades: true, Topic: TopicHost,
 			Meaning: "A worker cannot use some objects. `status` lists them below the worker.",
-			Remedy:  "headgate status",
+			Remedy:  "journalctl -u headgate-proxy -n 50",
 		},
 		{
 			Code: WorkerCrashed, Severity: Warning, Topic: TopicHost,
@@ -61,7 +61,7 @@ func proxyKinds() []Kind {
 		{
 			Code: ObjectsTooLarge, Severity: Warning, Degrades: true, Topic: TopicHost,
 			Meaning: "Some objects are too large for the proxy, which keeps their previous versions.",
-			Remedy:  "headgate status -o json",
+			Remedy:  "headgate routes",
 		},
 	}
 }

@@ -110,7 +110,7 @@ func sourceKinds() []Kind {
 		{
 			Code: ChangePending, Severity: Warning, Degrades: true, Topic: TopicHost,
 			Meaning: "`status --wait` has timed out before the newest state was in force.",
-			Remedy:  "headgate status --wait",
+			Remedy:  "journalctl -u headgate -n 50",
 		},
 		{
 			Code: AddressNotPublished, Severity: Warning, Topic: TopicHost,

@@ -45,6 +45,10 @@ type Condition struct {
 	Message string `json:"message"`
 	// Remedy is a command that fixes the fault or shows its cause.
 	Remedy string `json:"remedy"`
+	// FailureReason is why the requests of a failing route fail, such as "connection-refused", if that is known.
+	FailureReason string `json:"failureReason,omitempty"`
+	// ProblemID identifies the problem of an object from which the condition follows, if there is one.
+	ProblemID string `json:"problemId,omitempty"`
 	// GradeFact is set if the condition lowers the host's grade. It names one of the inputs from which package vip/grade computes the
 	// grade, such as "source". GradeDetail is the explanation that goes with it.
 	GradeFact   string `json:"gradeFact,omitempty"`

@@ -33,8 +33,8 @@ func (e *KubeconfigError) Error() string { return e.Err.Error() }
 func (e *KubeconfigError) Unwrap() error { return e.Err }
 
 // dynamicClient creates a client with a request timeout of one minute, which suits listing but not watching.
-func dynamicClient(kubeconfig, headgateVersion string) (dynamic.Interface, *rest.Config, error) {
-	restConfig, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig, Version: headgateVersion})
+func dynamicClient(kubeconfig, kubeContext, headgateVersion string) (dynamic.Interface, *rest.Config, error) {
+	restConfig, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig, Context: kubeContext, Version: headgateVersion})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -67,8 +67,8 @@ type Reader struct {
 type ObjectHandler func(framework.Kind, *unstructured.Unstructured) error
 
 // NewReader asks the cluster which kinds it serves.
-func NewReader(kubeconfig, headgateVersion string, onUnreadable func(framework.Kind, report.Finding)) (*Reader, error) {
-	client, restConfig, err := dynamicClient(kubeconfig, headgateVersion)
+func NewReader(kubeconfig, kubeContext, headgateVersion string, onUnreadable func(framework.Kind, report.Finding)) (*Reader, error) {
+	client, restConfig, err := dynamicClient(kubeconfig, kubeContext, headgateVersion)
 	if err != nil {
 		return nil, &KubeconfigError{err}
 	}
@@ -202,8 +202,10 @@ func kubectlNameOf(k framework.Kind) string {
 
 // ListManifests calls add with the name and the JSON of each object of a kind in the configured namespaces.
 // If the kind's CRD is not installed, it does nothing.
-func ListManifests(ctx context.Context, c config.Config, headgateVersion, kindName string, add func(name string, content []byte)) error {
-	client, restConfig, err := dynamicClient(c.Kubeconfig, headgateVersion)
+func ListManifests(
+	ctx context.Context, c config.Config, kubeContext, headgateVersion, kindName string, add func(name string, content []byte),
+) error {
+	client, restConfig, err := dynamicClient(c.Kubeconfig, kubeContext, headgateVersion)
 	if err != nil {
 		return err
 	}

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -152,15 +154,26 @@ func (c *Cluster) verifyCredentials(ctx context.Context, clusterEntry *api.Clust
 	return nil
 }
 
-// AdminConfig reads an administrator's kubeconfig. If kubeconfig is "", it finds the file as kubectl does.
-func AdminConfig(kubeconfig string) (*rest.Config, error) {
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath = kubeconfig
-	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, nil).ClientConfig()
+// AdminConfig reads an administrator's kubeconfig. If kubeconfig is "", it finds the file as kubectl does. An empty kubeContext selects
+// the current context.
+func AdminConfig(kubeconfig, kubeContext string) (*rest.Config, error) {
+	config, err := loadAsKubectl(kubeconfig, kubeContext).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
 		return nil, errors.New("there is no kubeconfig with a current context: name an administrator's with --kubeconfig or KUBECONFIG")
 	} else if err != nil {
 		return nil, fmt.Errorf("read the kubeconfig: %w", err)
 	}
 	return config, nil
+}
+
+// ContextNames returns the contexts that AdminConfig accepts, or none if the kubeconfig is unreadable.
+func ContextNames(kubeconfig string) []string {
+	file, _ := loadAsKubectl(kubeconfig, "").RawConfig()
+	return slices.Sorted(maps.Keys(file.Contexts))
+}
+
+func loadAsKubectl(kubeconfig, kubeContext string) clientcmd.ClientConfig {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath = kubeconfig
+	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: kubeContext})
 }

@@ -68,7 +68,7 @@ func (r *checker) checkBGPSession(ctx context.Context, session bgpconfig.Session
 	case session.Established: // The session works but has a problem, such as BFD being down.
 		r.warn(fix+r.bfdFirewallHint(ctx, session.Address, session.Source), "BGP peer %s: %s", session.Peer, message)
 	default:
-		r.warn("headgate doctor, again", "BGP peer %s has not answered yet", session.Peer)
+		r.warn("headgate bgp status", "BGP peer %s has not answered yet", session.Peer)
 	}
 }
 

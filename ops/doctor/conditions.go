@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"headgate/api/admin"
@@ -55,6 +56,7 @@ func (r *checker) addCondition(verdict Verdict, c health.Condition) {
 	if fix == health.RunDoctor { // The advice to run `headgate doctor` would be useless in its own output.
 		fix = "see the other findings of this report"
 	}
+	c.Message = strings.ReplaceAll(c.Message, "'"+health.RunDoctor+"'", "the other findings of this report")
 	r.lines = append(r.lines, Line{Area: r.area, Verdict: verdict, Code: c.Code, Message: oneLine(c.Message), Fix: oneLine(fix)})
 }
 

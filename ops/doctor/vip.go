@@ -286,7 +286,7 @@ func (c vipCheck) probeForHolder(ctx context.Context, group config.VIPGroup, ip 
 	case errors.Is(err, fs.ErrPermission):
 		c.warn("run headgate doctor as root", "who has %s is not known: this user may not ask on %s", ip, link.Name)
 	case err != nil:
-		c.warn("headgate doctor, again", "who has %s is not known: %v", ip, err)
+		c.warn("headgate vip status", "who has %s is not known: %v", ip, err)
 	case answered:
 		c.identifyResponder(ctx, group, ip, link, mac)
 	case c.status != nil && c.ownerOf(group.Name) != "" && c.ownerOf(group.Name) != string(c.status.Host):

@@ -67,6 +67,8 @@ type Explanation struct {
 	// Reason is the cause of an error as a code, and Why is the same cause as a sentence. Both are empty if there is no error.
 	Reason Reason `json:"reason,omitempty"`
 	Why    string `json:"why,omitempty"`
+	// Cause is set if the request fails because something is broken. It is the name under which the status lists that fault.
+	Cause string `json:"cause,omitempty"`
 	// FailureReason is the name under which logs and metrics would record the error.
 	FailureReason failure.Reason `json:"failureReason,omitempty"`
 	// Failures says why real requests of the same route have failed on this host in the last five minutes.
@@ -219,7 +221,8 @@ type DaemonState struct {
 	// History provides the recent failures of real requests. It may be nil.
 	History History
 	// Observe fetches the live state of a model's TCP and UDP services. It may be nil, and it may return nil.
-	Observe func(context.Context, *model.Model) services.Observer
+	Observe      func(context.Context, *model.Model) services.Observer
+	ControlPlane services.ControlPlane
 }
 
 // Explain sends the proxy a probe for the request q and describes the result. If q is not a valid request, the error wraps ErrInvalidQuery
@@ -233,6 +236,9 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 	e.Request = Request{Method: request.method, URL: q.URL, Client: request.client.String(), Header: q.Header}
 	e.Problems = []admin.Problem{}
 	e.Hints = []string{}
+	if e.explainControlPlane(ctx) {
+		return e.Explanation, nil
+	}
 	if state.Result == nil {
 		e.addHint("the daemon has not read its source yet: the proxy serves the last known good state")
 	}

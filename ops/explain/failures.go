@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"headgate/gateway/failure"
+	"headgate/ops/routes"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -23,6 +24,7 @@ func (e *explainer) addFailures() {
 		if e.FailureReason == "" && e.Status == http.StatusRequestEntityTooLarge {
 			e.FailureReason = failure.BodyTooLarge
 		}
+		e.Cause = e.nameOfFault()
 	}
 	if e.History == nil || e.Source == nil || e.Host == nil {
 		return
@@ -34,6 +36,18 @@ func (e *explainer) addFailures() {
 			e.Failures = append(e.Failures, summary)
 		}
 	}
+}
+
+func (e *explainer) nameOfFault() string {
+	if failure.Describe(e.FailureReason).Class != failure.Fault {
+		return ""
+	}
+	if e.Reason == RouteUnavailable && e.Result != nil && e.modelRoute() != nil {
+		if p, found := routes.ClosingProblem(e.Result.Problems, e.modelRoute()); found {
+			return p.Reason
+		}
+	}
+	return string(e.FailureReason)
 }
 
 // troubledEndpoints returns the endpoints that are down, are ejected from load balancing, or have a recent error.

@@ -11,6 +11,7 @@ import (
 	"headgate/api/vipclient"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
+	"headgate/ops/symptoms"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/speaker"
 )
@@ -34,7 +35,7 @@ type Facts struct {
 	// GroupTraffic is the combined traffic of all hosts. It may be nil.
 	GroupTraffic *traffic.GroupTraffic
 	// RejectionReason returns the reason why the gateway itself rejects requests on a route, or "" if it does not.
-	RejectionReason func(traffic.RouteKey) string
+	RejectionReason symptoms.WhyClosed
 }
 
 // Group is the state of the hosts that share virtual IP addresses (VIPs), as reported by this host's VIP process. It is empty on a

@@ -29,7 +29,7 @@ var (
 func healthyFacts() Facts {
 	return Facts{
 		Host:            "edge-1",
-		RejectionReason: func(traffic.RouteKey) string { return "" }, // the gateway has no reason to reject the requests of any route
+		RejectionReason: func(traffic.RouteKey) (why, problemID string) { return "", "" },
 		Status: admin.Status{
 			Time: now, Ready: true, Source: admin.Source{Kind: "cluster", Synced: true, Healthy: true}, Proxy: admin.Proxy{Reachable: true},
 		},
@@ -136,9 +136,11 @@ func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
 	facts.Traffic.Failing = []traffic.RouteFigures{{
 		RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: traffic.Figures{Requests: 100, ErrorShare: 1},
 	}}
-	facts.RejectionReason = func(traffic.RouteKey) string { return "/cart is closed: its allow-list is invalid" }
+	facts.RejectionReason = func(traffic.RouteKey) (why, problemID string) {
+		return "/cart is closed: its allow-list is invalid", ""
+	}
 	want := []Attention{{
-		Severity: Critical, Topic: "route", Subject: "shop.test", Remedy: "headgate status", Code: health.RouteFailing,
+		Severity: Critical, Topic: "route", Subject: "shop.test", Remedy: "headgate routes", Code: health.RouteFailing, Cause: "RouteFailing",
 		Sentence: "100% of the requests for shop.test to Ingress shop/web end with a status of 500 or above, and /cart is closed: " +
 			"its allow-list is invalid",
 	}}
@@ -180,5 +182,14 @@ func TestAFailoverIsOneMoveAndAnOutageTwo(t *testing.T) {
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestAnExpiredCertificateIsOneCause(t *testing.T) {
+	facts := healthyFacts()
+	facts.Status.Certificates = []admin.Certificate{{ID: "shop/tls", NotBefore: now.AddDate(0, -3, 0), NotAfter: now.Add(-time.Hour)}}
+	facts.Status.Problems = []admin.Problem{{Kind: "Ingress", Namespace: "shop", Name: "web", Reason: "CertificateExpired", Warning: true}}
+	if got := Of(facts).Attention; len(got) != 1 || got[0].Remedy != howToRenew("shop/tls", facts.Status.Source) {
+		t.Errorf("got %+v", got)
 	}
 }

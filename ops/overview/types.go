@@ -61,6 +61,10 @@ type Attention struct {
 	Remedy string `json:"remedy"`
 	// Code identifies the health condition. It is empty for expiring certificates and for problems of objects.
 	Code health.Code `json:"code,omitempty"`
+	// Cause is the name that people see: the reason of a problem or of failed requests, or else the code.
+	Cause string `json:"cause,omitempty"`
+	// Effects describes the conditions that follow from this issue, and therefore have no entry of their own.
+	Effects []string `json:"effects,omitempty"`
 }
 
 // EdgeHost is a member of the group, as seen from this host.

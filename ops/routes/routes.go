@@ -11,12 +11,14 @@ import (
 	"strings"
 
 	"headgate/api/admin"
+	"headgate/gateway/failure"
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/redact"
 	"headgate/gateway/routecheck"
 	"headgate/gateway/snapshot"
+	"headgate/internal/health"
 	"headgate/sync/assemble"
 	"headgate/sync/telemetry/traffic"
 )
@@ -52,6 +54,23 @@ type Route struct {
 	Traffic traffic.Figures `json:"traffic"`
 	// Problems lists the problems of the route's object, Service, certificate and policies.
 	Problems []admin.Problem `json:"problems,omitempty"`
+	// Cause names the most serious fault of the route. It and Severity are empty if there is none.
+	Cause    string          `json:"cause,omitempty"`
+	Severity health.Severity `json:"severity,omitempty"`
+	// Features has the Filters in words for people, which may change in any release.
+	Features []string `json:"features,omitempty"`
+}
+
+// MatchesHost reports whether the route is for hostname, for a wildcard that covers it, or for any host.
+func (r Route) MatchesHost(hostname string) bool {
+	hostname = strings.ToLower(strings.TrimSuffix(hostname, "."))
+	domain, isWildcard := strings.CutPrefix(string(r.Host), "*")
+	if !isWildcard {
+		return r.Host == "" || string(r.Host) == hostname
+	}
+	// The wildcard of an Ingress covers one label, and that of Gateway API any number.
+	labels, isBelow := strings.CutSuffix(hostname, domain)
+	return isBelow && (r.Listener != "" || !strings.Contains(labels, "."))
 }
 
 // Backend is an upstream that gets requests of a route.
@@ -71,6 +90,8 @@ type Table struct {
 	Problems []problem.Problem
 	// Traffic returns a host's request statistics for the given sources. A source names an object, such as an Ingress, and its Service port.
 	Traffic func(model.HostName, ...model.Source) traffic.Figures
+	// faults has the most frequent reason of each route whose requests are failing.
+	faults map[traffic.RouteKey]failure.Reason
 }
 
 // Describe converts a search result into its API form.
@@ -97,6 +118,10 @@ func (t Table) Describe(hit Hit) Route {
 	// Add the backends, filters, policies and problems. If a rule splits its traffic by weight, the model has a separate route, called a
 	// variant, for each backend. addVariants merges them.
 	t.addVariants(&out, hit)
+	out.Cause, out.Severity = t.worstCause(hit, out.Problems)
+	for _, name := range out.Filters {
+		out.Features = appendMissing(out.Features, []string{featureName(name)})
+	}
 	for _, c := range canaries(route) {
 		canaryTraffic := t.Traffic(host.Name, c.Source())
 		out.Backends = append(out.Backends, Backend{Upstream: c.Upstream, Peers: t.countEndpoints(c.Upstream), Canary: &canaryTraffic})
@@ -143,20 +168,20 @@ func (t Table) unavailableReason(route *model.Route) string {
 //
 // key identifies one series of the traffic statistics. A series covers all paths with the same host, object and Service port. The result
 // describes the first closed path among them, or is "" if none is closed.
-func (t Table) ClosedReason(key traffic.RouteKey) string {
+func (t Table) ClosedReason(key traffic.RouteKey) (why, problemID string) {
 	for _, host := range t.Model.Hosts {
 		if string(host.Name) != key.Host {
 			continue
 		}
 		for _, route := range host.Routes {
-			// Skip the routes of other series. The only way to get a route's key is to build the text label under which the proxy counts its
-			// requests, and to parse that label.
-			label := string(traffic.AppendLabel(nil, host.Name, route.Source))
-			if traffic.ParseLabel(label) != key {
+			if trafficKey(host, route) != key {
 				continue
 			}
 			if route.Unavailable != "" {
-				return route.Match.Path.Value + " is closed: " + route.Unavailable
+				if p, found := ClosingProblem(t.Problems, route); found {
+					problemID = p.ID()
+				}
+				return route.Match.Path.Value + " is closed: " + route.Unavailable, problemID
 			}
 			if len(route.Closings) > 0 {
 				// A closing names requests that an otherwise working route rejects. For example, a public route for "/" has a closing for /admin, if
@@ -164,11 +189,11 @@ func (t Table) ClosedReason(key traffic.RouteKey) string {
 				closing := route.Closings[0]
 				protector := closing.For
 				return fmt.Sprintf("%s is closed: %s %s/%s restricts access to it",
-					closing.Match.Path.Value, protector.Kind, protector.Namespace, protector.Name)
+					closing.Match.Path.Value, protector.Kind, protector.Namespace, protector.Name), ""
 			}
 		}
 	}
-	return ""
+	return "", ""
 }
 
 // problemsOfRoute returns the problems of the route's object, Service, certificate and policies.
@@ -226,4 +251,44 @@ func appendFilterNames(names []string, host *model.Host, route *model.Route) []s
 		names = append(names, routeFilter.Kind())
 	}
 	return names
+}
+
+func featureName(filter string) string {
+	switch filter {
+	case "to_https":
+		return "redirect to HTTPS"
+	case "limits", "policy_limits":
+		return "rate limit"
+	case routecheck.SourceRange, "clients":
+		return "client IP check"
+	case "tls_passthrough":
+		return "TLS passthrough"
+	case "allow":
+		return "access rules"
+	case "authenticate":
+		return "authentication"
+	case "auth":
+		return "basic authentication"
+	case "ext_authz":
+		return "external authentication"
+	case "forward":
+		return "identity headers"
+	case "breaker":
+		return "circuit breaker"
+	case "compress":
+		return "compression"
+	case "cors":
+		return "CORS"
+	case "delivery", "proxy":
+		return "proxy settings"
+	case "pages":
+		return "error pages"
+	case "inspection":
+		return "ModSecurity"
+	case "respond":
+		return "fixed response"
+	case "rules":
+		return "snippet"
+	}
+	return strings.ReplaceAll(filter, "_", " ")
 }

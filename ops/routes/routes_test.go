@@ -72,7 +72,7 @@ func TestClosedExplainsRejectedPaths(t *testing.T) {
 		"b.test\nshop/cart\ncart\n80":   "",
 		"b.test\nshop/empty\nempty\n80": "", // a lack of endpoints does not count as closed
 	} {
-		if got := table.ClosedReason(traffic.ParseLabel(label)); got != want {
+		if got, _ := table.ClosedReason(traffic.ParseLabel(label)); got != want {
 			t.Errorf("%q: got %q, want %q", label, got, want)
 		}
 	}

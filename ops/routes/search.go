@@ -17,7 +17,7 @@ type Query struct {
 	// Words are space-separated, case-insensitive search terms. Each must occur in the route's host and path, or in the name of its
 	// object, a backend, a filter or a policy.
 	Words string
-	// Troubled selects only the routes that have problems or return 503.
+	// Troubled selects only the routes that have problems or whose requests fail.
 	Troubled bool
 	// Sort is "rate", "errors" or "p99", and puts the highest value first. By default, hosts are sorted by name, and their paths are in
 	// matching order.
@@ -62,7 +62,7 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 			if !q.Troubled {
 				return true
 			}
-			return t.unavailableReason(r) != "" || len(t.problemsOfRoute(h, r)) > 0
+			return t.unavailableReason(r) != "" || t.faultOf(h, r) != "" || len(t.problemsOfRoute(h, r)) > 0
 		}
 		for i, r := range h.Routes {
 			hit := hitAt(h, i)
@@ -89,13 +89,14 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 // matcher joins the searchable names of a route into one text, and looks for the search terms in it. It reuses its buffers, so that a
 // search does not allocate for each route.
 type matcher struct {
-	words   [][]byte
-	text    []byte
-	filters []string
+	words    [][]byte
+	text     []byte
+	filters  []string
+	features map[string]string // lower-case feature names, by filter
 }
 
 func newMatcher(words string) *matcher {
-	m := &matcher{}
+	m := &matcher{features: map[string]string{}}
 	terms := strings.Fields(strings.ToLower(words))
 	slices.Sort(terms)
 	for _, word := range slices.Compact(terms) {
@@ -133,7 +134,7 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 		m.appendText(string(c.Upstream), " ", c.Source().Namespace, "/", c.Source().Name)
 	}
 	for _, name := range m.filters {
-		m.appendText(name)
+		m.appendText(name, " ", m.featureText(name))
 	}
 	for _, name := range r.Policies {
 		m.appendText(name)
@@ -144,6 +145,13 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 		}
 	}
 	return true
+}
+
+func (m *matcher) featureText(filter string) string {
+	if m.features[filter] == "" {
+		m.features[filter] = strings.ToLower(featureName(filter))
+	}
+	return m.features[filter]
 }
 
 // appendText adds the concatenated parts and a space to the searchable text.

@@ -62,6 +62,9 @@ type Service struct {
 	Traffic *Traffic `json:"traffic,omitempty"`
 }
 
+// FullName returns "namespace/name", or only the name for the control plane's VIP.
+func (s Service) FullName() string { return strings.TrimPrefix(s.Namespace+"/"+s.Name, "/") }
+
 // Backend is one backend of a route. It gets a share of the connections according to its weight. If it has no endpoints, those
 // connections are refused.
 type Backend struct {
@@ -361,7 +364,7 @@ func describePools(build *compose.Result) []Pool {
 // FilterByName returns a copy of the list with only the services that match name, which is "namespace" or "namespace/name".
 func (l List) FilterByName(name string) List {
 	l.Services = slices.DeleteFunc(slices.Clone(l.Services), func(s Service) bool {
-		return name != s.Namespace && name != s.Namespace+"/"+s.Name
+		return name != s.Namespace && name != s.FullName()
 	})
 	return l
 }

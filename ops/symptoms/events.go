@@ -96,8 +96,8 @@ func deservesEvent(summary failure.Summary) bool {
 	if summary.Class == failure.Routine { // such as 401 and 404, which happen on every healthy site
 		return false
 	}
-	// Recent counts the failures of the last five minutes. Share is the fraction of the route's requests that failed; minErrorShare is 5%.
-	return summary.Recent >= minRecentFailures && summary.Share() >= minErrorShare
+	// Recent counts the failures of the last five minutes. Share is the fraction of the route's requests that failed; MinErrorShare is 5%.
+	return summary.Recent >= minRecentFailures && summary.Share() >= MinErrorShare
 }
 
 // findObject returns the Kubernetes object that defines the failing route. The UID is empty if the object has been deleted, or does

@@ -18,7 +18,7 @@ import (
 
 // A route counts as failing if its recent errors reach both of these thresholds: a share of its requests, and an absolute number.
 const (
-	minErrorShare = 0.05
+	MinErrorShare = 0.05
 	minErrors     = 5
 )
 
@@ -26,14 +26,17 @@ const (
 // responses.
 const maxConditions = 50
 
+// WhyClosed returns why the gateway itself rejects the requests of a route, or "" if it does not. problemID is empty if no single problem
+// of an object accounts for that.
+type WhyClosed func(traffic.RouteKey) (why, problemID string)
+
 // FailingRoutes returns a health condition for each route with many 5xx responses, or with many other faults, such as aborted responses.
 //
 // The arguments are:
 //   - routes: the request statistics of each route.
 //   - failures: the failed requests, with one summary for each route and reason. The list must be sorted by failure.Rank, which puts the
 //     most frequent failures first, and routine failures such as 404 last.
-//   - whyClosed: returns why the gateway itself rejects all requests of a route (the route fails closed), or "" if it does not.
-func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, whyClosed func(traffic.RouteKey) string) (list health.List) {
+func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, whyClosed WhyClosed) (list health.List) {
 	reported := map[traffic.RouteKey]bool{}
 	for _, route := range routes {
 		hasRoute := route.Service != "" // Errors that belong to no route, such as 505, are ignored, because any client can cause them.
@@ -61,7 +64,7 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 }
 
 func exceedsThresholds(errorCount, errorShare float64) bool {
-	return errorCount >= minErrors && errorShare >= minErrorShare
+	return errorCount >= minErrors && errorShare >= MinErrorShare
 }
 
 // conditionForServerErrors describes a route that has sent errorCount responses with a status of 500 or above.
@@ -69,7 +72,7 @@ func exceedsThresholds(errorCount, errorShare float64) bool {
 // Some of these responses are refusals that the route's configuration asks for, such as the 503 of a rate limit. Any client can cause
 // those, so the condition is only a warning unless the route also has too many faults, which are errors that show something broken.
 func conditionForServerErrors(
-	route traffic.RouteFigures, errorCount float64, failures []failure.Summary, whyClosed func(traffic.RouteKey) string,
+	route traffic.RouteFigures, errorCount float64, failures []failure.Summary, whyClosed WhyClosed,
 ) health.Condition {
 	var refusals, faults []failure.Summary // Both lists keep the order of failures, so the most frequent reason comes first.
 	var refusalCount, faultCount float64
@@ -96,36 +99,41 @@ func conditionForServerErrors(
 	case len(faults) > 0:
 		return conditionWithReason(faults[0], whyClosed)
 	default:
-		return conditionWithoutReason(route, whyClosed(route.RouteKey)).About(route.Host)
+		return conditionWithoutReason(route, whyClosed).About(route.Host)
 	}
 }
 
 // conditionWithReason describes a failing route whose cause is known, and suggests the command that shows more details.
-func conditionWithReason(summary failure.Summary, whyClosed func(traffic.RouteKey) string) health.Condition {
+func conditionWithReason(summary failure.Summary, whyClosed WhyClosed) health.Condition {
 	cause := summary.Explanation + ". " + summary.Advice
 	target := summary.Kind + " " + summary.Object
 	// By default, suggest `headgate explain` with a URL of the route. A wildcard such as *.example.com becomes www.example.com.
 	host := strings.Replace(cmp.Or(summary.Host, "example.com"), "*", "www", 1)
 	remedy := "headgate explain " + shell.Quote("https://"+host+"/")
+	var closedReason, problemID string
 	if summary.Reason == failure.RouteClosed {
-		cause = cmp.Or(whyClosed(traffic.RouteOf(summary)), cause)
-		remedy = "headgate status"
+		closedReason, problemID = whyClosed(traffic.RouteOf(summary))
+		cause = cmp.Or(closedReason, cause)
+		remedy = "headgate routes " + shell.Quote(host)
 	} else if summary.Service != "" && failure.Describe(summary.Reason).AboutBackend {
 		target = "the Service " + summary.Backend()
 		remedy = "headgate backends " + shell.Quote(upstreamPrefix(summary)) // such as shop/web/80
 	}
-	return health.New(health.RouteFailing, "%.0f%% of the requests for %s to %s fail (%s): %s",
+	condition := health.New(health.RouteFailing, "%.0f%% of the requests for %s to %s fail (%s): %s",
 		100*summary.Share(), cmp.Or(summary.Host, "any host"), target, summary.Reason, cause).WithRemedy(remedy).About(summary.Host)
+	condition.FailureReason, condition.ProblemID = string(summary.Reason), problemID
+	return condition
 }
 
 // conditionWithoutReason describes a failing route for which only the error rate is known. Hosts that run release 0.4 or older count
 // errors but record no reasons.
-func conditionWithoutReason(route traffic.RouteFigures, closedReason string) health.Condition {
+func conditionWithoutReason(route traffic.RouteFigures, whyClosed WhyClosed) health.Condition {
 	requests := fmt.Sprintf("%.0f%% of the requests for %s", 100*route.ErrorShare, cmp.Or(route.Host, "any host"))
-	if closedReason != "" {
-		return health.New(health.RouteFailing, "%s to %s %s end with a status of 500 or above, and %s",
-			requests, route.Kind, route.Object, closedReason).
-			WithRemedy("headgate status")
+	if closedReason, problemID := whyClosed(route.RouteKey); closedReason != "" {
+		condition := health.New(health.RouteFailing, "%s to %s %s end with a status of 500 or above, and %s",
+			requests, route.Kind, route.Object, closedReason)
+		condition.ProblemID = problemID
+		return condition.WithRemedy("headgate routes")
 	}
 	// route.Service includes its namespace only if that differs from the route's. ServiceName handles both forms.
 	namespace, _, _ := strings.Cut(route.Object, "/")

@@ -66,8 +66,8 @@ type Cluster struct {
 
 // Open connects to the cluster, and reads the Secret and the registration with the given name, if they exist. If kubeconfig is "",
 // Open finds the file as kubectl does.
-func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, error) {
-	config, err := clustersetup.AdminConfig(kubeconfig)
+func Open(ctx context.Context, kubeconfig, kubeContext string, name snapshot.Key) (*Cluster, error) {
+	config, err := clustersetup.AdminConfig(kubeconfig, kubeContext)
 	if err != nil {
 		return nil, err
 	}

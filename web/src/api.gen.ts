@@ -204,7 +204,9 @@ export interface Operations {
     method: "POST";
     path: "/acme/new-account";
     query: {};
-    body: undefined;
+    body: {
+      deactivateOld?: boolean;
+    };
     response: ProcessDone;
   };
   /** Revoke the certificate of a name, and order another one. */
@@ -843,6 +845,7 @@ export interface AdminStatus {
   grade?: GradeAssessment;
   failedRequests?: FailureSummary[];
   ignoredIngresses?: string[];
+  ignoredServices?: string[];
   source: AdminSource;
   revision: AdminRevision;
   proxy: AdminProxy;
@@ -1145,6 +1148,7 @@ export interface ExplainExplanation {
   status?: number;
   reason?: string;
   why?: string;
+  cause?: string;
   failureReason?: string;
   failures?: FailureSummary[];
   listener?: string;
@@ -1392,6 +1396,8 @@ export interface HealthCondition {
   subject?: string;
   message: string;
   remedy: string;
+  failureReason?: string;
+  problemId?: string;
   gradeFact?: string;
   gradeDetail?: string;
 }
@@ -1498,6 +1504,8 @@ export interface OverviewAttention {
   sentence: string;
   remedy: string;
   code?: string;
+  cause?: string;
+  effects?: string[];
 }
 
 export interface OverviewCandidate {
@@ -1873,6 +1881,9 @@ export interface RoutesRoute {
   partly?: boolean;
   traffic: TrafficFigures;
   problems?: AdminProblem[];
+  cause?: string;
+  severity?: string;
+  features?: string[];
 }
 
 export interface RoutesRoutePage {

@@ -32,3 +32,5 @@ export function bytes(n: number): string {
   const power = Math.min(4, Math.floor(Math.log10(Math.max(1, n)) / 3));
   return `${rounded(n / 1000 ** power)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
 }
+
+export const fullName = ({ namespace, name }: { namespace: string; name: string }) => (namespace ? `${namespace}/${name}` : name);

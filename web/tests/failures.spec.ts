@@ -1,5 +1,5 @@
 import { expect } from "@playwright/test";
-import { card, follow, hurry, look, runFirstPod, test } from "./fixtures";
+import { card, follow, hurry, look, row, runFirstPod, test } from "./fixtures";
 import { eventually } from "./gateway";
 import { ingress, manifests, service } from "./manifests";
 
@@ -12,7 +12,7 @@ test("failed requests are listed with their reasons", async ({ page, gateway }) 
   gateway.write(
     "manifests/shop.yaml",
     manifests([
-      ingress("blog", { "/": "web" }),
+      ingress("blog", { "/": "web" }, { annotations: { "proxy-read-timeout": "soon" } }),
       ingress("api", { "/": "web" }, { annotations: { "limit-rpm": "1", "limit-burst-multiplier": "1" } }),
       ...service("web", [true]),
     ]),
@@ -31,6 +31,12 @@ test("failed requests are listed with their reasons", async ({ page, gateway }) 
     await expect(rows.filter({ hasText: "shop/api" })).toHaveText(rateLimited);
     await expect(rows.filter({ hasText: "shop/blog" })).toHaveText(/application-5xx.*Read the pods' logs/);
     await look(page, "failures");
+  });
+
+  await test.step("a route shows why its requests fail, although its Ingress also has a harmless mistake", async () => {
+    await follow(page, "Routes");
+    await expect(row(page, "blog.example.com")).toContainText("application-5xx");
+    await expect(row(page, "api.example.com")).toContainText("rate limit");
   });
 
   await test.step("the explanation of a request lists only the failures of its route", async () => {

@@ -50,7 +50,7 @@ test("a small site", async ({ page, gateway }) => {
     });
     await look(page, "routes");
     await page.keyboard.type("CORS");
-    await expect(row(page, "")).toHaveText([/api\.example\.com.*Ingress shop\/api.*cors.*shop\/cart\/80 2 pods/]);
+    await expect(row(page, "")).toHaveText([/api\.example\.com.*Ingress shop\/api.*CORS.*shop\/cart\/80 2 pods/]);
     await page.keyboard.press("ArrowDown");
     await page.keyboard.press("Enter");
     await expect(card(page, "Settings")).toContainText("enable-cors");

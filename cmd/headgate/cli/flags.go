@@ -58,9 +58,31 @@ func AddConfigFlags(cmd *cobra.Command, names ...string) {
 			flags.StringArray(f.name, nil, f.usage)
 		case "stop-proxy-with-daemon", "standalone":
 			flags.Bool(f.name, false, f.usage)
+		case "proxy-mode", "log-level", "log-format":
+			flags.String(f.name, "", f.usage)
+			registerCompletion(cmd, f.name, func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+				return choicesOf(f.key), cobra.ShellCompDirectiveNoFileComp
+			})
 		default:
 			flags.String(f.name, "", f.usage)
 		}
+	}
+}
+
+// AddContextFlag adds --context to a command that has --kubeconfig.
+func AddContextFlag(cmd *cobra.Command, name *string) {
+	cmd.Flags().StringVar(name, "context", "", "`name` of the kubeconfig's context to use (default: its current context)")
+	registerCompletion(cmd, "context", completeContexts)
+}
+
+// AddContextFlagForNamedFile is AddContextFlag for a command that does not look for a kubeconfig as kubectl does.
+func AddContextFlagForNamedFile(cmd *cobra.Command, name *string) {
+	AddContextFlag(cmd, name)
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
+		if *name != "" && !cmd.Flags().Changed("kubeconfig") {
+			return UsageError(errors.New("--context needs the file that has this context: add --kubeconfig ~/.kube/config"))
+		}
+		return nil
 	}
 }
 

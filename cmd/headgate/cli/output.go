@@ -4,8 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"headgate/cmd/headgate/text/terminal"
 )
 
 // OutputFormat is the format in which a command prints its result, as chosen with -o.
@@ -40,6 +44,7 @@ func (f formatFlag) Set(text string) error {
 // AddOutputFlag adds -o to a command. format must hold the command's default format, and receives the user's choice.
 func AddOutputFlag(cmd *cobra.Command, format *OutputFormat) {
 	cmd.Flags().VarP(formatFlag{format, *format}, "output", "o", "`format` of the output: "+string(*format)+" or json")
+	CompleteFlag(cmd, "output", string(*format), string(JSONOutput))
 }
 
 // PrintAs prints a command's result. It calls writeText for the text format, and otherwise encodes result as JSON: indented for JSONOutput,
@@ -47,7 +52,7 @@ func AddOutputFlag(cmd *cobra.Command, format *OutputFormat) {
 func PrintAs(w io.Writer, format OutputFormat, result any, writeText func(io.Writer) error) error {
 	var err error
 	if format == TextOutput {
-		err = writeText(w)
+		err = writeText(screenOf(w))
 	} else {
 		encoder := json.NewEncoder(w)
 		encoder.SetEscapeHTML(false) // the output is never HTML
@@ -82,4 +87,14 @@ func LinePrinter(format string, args ...any) func(io.Writer) error {
 		_, err := fmt.Fprintf(w, format+"\n", args...)
 		return err
 	}
+}
+
+// screenOf returns a terminal.Screen if w is a terminal, and otherwise w.
+func screenOf(w io.Writer) io.Writer {
+	file, isFile := w.(*os.File)
+	if !isFile || !term.IsTerminal(int(file.Fd())) {
+		return w
+	}
+	width, _, _ := term.GetSize(int(file.Fd())) // An unknown width is 0, which turns wrapping off.
+	return terminal.Screen{Writer: w, Width: width, Color: os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"}
 }

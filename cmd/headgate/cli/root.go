@@ -2,7 +2,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,23 +71,6 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, out, errOu
 	return code
 }
 
-// commandGroup is a section of `headgate --help`.
-type commandGroup struct {
-	title    string
-	commands string // names, separated by spaces
-}
-
-// commandGroups lists every public command, including those that the build for this operating system lacks.
-func commandGroups() []commandGroup {
-	return []commandGroup{
-		{title: "Set up", commands: "bootstrap init join rbac crd webhook scrape-config check doctor migrate compare"},
-		{title: "Inspect", commands: "status top dashboard explain backends reach services gateways certificates support-bundle version"},
-		{title: "Operate", commands: "reload drain undrain vip bgp gossip accept log-level token clusters backup restore"},
-		{title: "Manifests", commands: "lint apply get delete rollback diff render plugin"},
-		{title: "Run by systemd", commands: "run proxy stream"},
-	}
-}
-
 // NewRoot returns the command `headgate` with the given subcommands. A build for another operating system than Linux lacks some commands of
 // commandGroups. For each missing command, NewRoot adds a stub that tells the user to run it on an edge host.
 func NewRoot(commands []*cobra.Command) *cobra.Command {
@@ -97,22 +79,14 @@ func NewRoot(commands []*cobra.Command) *cobra.Command {
 		Short: "Edge gateway for Kubernetes, outside the cluster",
 		Long: `headgate is an edge gateway for Kubernetes that runs outside the cluster, on your own hosts, next to nginx.
 It serves Ingresses, Gateway API routes and Services of type LoadBalancer, from a cluster or from manifests.
-The hosts of a group share virtual IP addresses (VIPs): if one fails, another takes over.
-
-Start with 'headgate init'. 'headgate help keys' lists the keys of the configuration.`,
-		Example: `  headgate init                                     write the first configuration
-  headgate doctor                                   find what is missing on this host
-  headgate status                                   see whether everything is served
-  headgate explain https://shop.example.com/cart    see how a request is routed
-  headgate run --manifests ./site                   serve a folder of manifests`,
+The hosts of a group share virtual IP addresses (VIPs): if one fails, another takes over.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
 	root.CompletionOptions.HiddenDefaultCmd = true
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return UsageError(fmt.Errorf("%w; see '%s --help'", err, cmd.CommandPath()))
-	})
+	root.SetFlagErrorFunc(explainFlagError)
 	root.SetHelpFunc(printHelp)
+	root.SetHelpCommand(newHelp())
 	// cobra's own --version needs a template for this format, and text/template keeps the linker from dropping unused methods.
 	wantsVersion := root.Flags().Bool("version", false, "print the version")
 	root.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -122,22 +96,50 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
 		return cmd.Help()
 	}
 	root.AddCommand(commands...)
-	byName := map[string]*cobra.Command{}
-	for _, cmd := range commands {
-		byName[cmd.Name()] = cmd
-	}
 	for _, group := range commandGroups() {
-		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title + ":"})
-		for name := range strings.FieldsSeq(group.commands) {
-			cmd, found := byName[name]
-			if !found {
-				cmd = newHostCommandStub(name)
-				root.AddCommand(cmd)
+		for _, name := range group.allNames() {
+			if findCommand(root, name) == nil {
+				root.AddCommand(newHostCommandStub(name))
 			}
-			cmd.GroupID = group.title
 		}
 	}
+	for _, cmd := range descendants(root) {
+		suggestSubcommands(cmd)
+		unifyDurationFlags(cmd)
+		limitFileCompletion(cmd)
+	}
+	for _, cmd := range systemdCommands(root) {
+		cmd.Hidden = true
+	}
 	return root
+}
+
+// findCommand returns the command with a path such as "vip run", or nil.
+func findCommand(root *cobra.Command, path string) *cobra.Command {
+	if cmd, rest, err := root.Find(strings.Fields(path)); err == nil && len(rest) == 0 {
+		return cmd
+	}
+	return nil
+}
+
+func descendants(parent *cobra.Command) (all []*cobra.Command) {
+	for _, cmd := range parent.Commands() {
+		all = append(append(all, cmd), descendants(cmd)...)
+	}
+	return all
+}
+
+// RunAs gives cmd the flags and the action of target.
+func RunAs(cmd, target *cobra.Command) *cobra.Command {
+	cmd.Args, cmd.RunE = target.Args, target.RunE
+	cmd.Flags().AddFlagSet(target.Flags())
+	return cmd
+}
+
+// WithListVerb makes "NOUN list" a synonym of "NOUN". An object that is named list can follow "--".
+func WithListVerb(noun *cobra.Command) *cobra.Command {
+	noun.AddCommand(RunAs(&cobra.Command{Use: "list", Short: noun.Short, Hidden: true}, noun))
+	return noun
 }
 
 // newHostCommandStub returns a command that accepts any arguments, and fails with a message that says where to run it.
@@ -150,17 +152,6 @@ func newHostCommandStub(name string) *cobra.Command {
 		DisableFlagParsing: true,
 		RunE:               func(*cobra.Command, []string) error { return UsageError(errors.New(message)) },
 	}
-}
-
-// printHelp prints the usage first. By default cobra prints it after the description.
-func printHelp(cmd *cobra.Command, _ []string) {
-	help := cmp.Or(cmd.Long, cmd.Short) + "\n"
-	if cmd.Runnable() || cmd.HasSubCommands() {
-		// The first paragraph of cobra's text is "Usage: ...". The examples, subcommands and flags follow it.
-		usage, details, _ := strings.Cut(cmd.UsageString(), "\n\n")
-		help = usage + "\n\n" + help + "\n" + details
-	}
-	_, _ = io.WriteString(cmd.OutOrStdout(), help) // cobra takes no error from a help function
 }
 
 // RequireArgs returns a validator that requires exactly one argument for each name. The names appear in its error message.

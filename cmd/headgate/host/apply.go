@@ -167,8 +167,9 @@ func newDelete() *cobra.Command {
 	var file singleFileFlag
 	var purge, ignoreNotFound bool
 	cmd := &cobra.Command{
-		Use:   "delete NAME",
-		Short: "Stop serving an applied manifest",
+		Use:               "delete NAME",
+		Short:             "Stop serving an applied manifest",
+		ValidArgsFunction: cli.CompleteArgs(itemNames("/manifests")),
 		Long: `delete removes all objects of a manifest at once; lossGuard does not delay that. It is refused if another applied
 manifest needs one of them. 'headgate rollback' brings the manifest back.` + exitCodesOfChanges,
 		Example: `  headgate delete shop
@@ -193,8 +194,9 @@ func newRollback() *cobra.Command {
 	var flags changeFlags
 	var to uint
 	cmd := &cobra.Command{
-		Use:   "rollback NAME",
-		Short: "Serve an earlier version of an applied manifest",
+		Use:               "rollback NAME",
+		Short:             "Serve an earlier version of an applied manifest",
+		ValidArgsFunction: cli.CompleteArgs(itemNames("/manifests")),
 		Long: `rollback restores an earlier version of a manifest, including its Secrets. It also works after 'headgate delete'. A
 rollback creates a new version, so a second rollback undoes the first. The last 10 versions are kept.` + exitCodesOfChanges,
 		Example: `  headgate rollback shop
@@ -218,8 +220,9 @@ func newGet() *cobra.Command {
 	var history bool
 	var version uint
 	cmd := &cobra.Command{
-		Use:   "get [NAME]",
-		Short: "List the applied manifests, or print one",
+		Use:               "get [NAME]",
+		Short:             "List the applied manifests, or print one",
+		ValidArgsFunction: cli.CompleteArgs(itemNames("/manifests")),
 		Long: `get lists the manifests that 'headgate apply' has stored on this host. With a name it prints the objects of that one,
 without comments and without the values of Secrets.` + exitCodesOfCalls,
 		Example: `  headgate get
@@ -238,11 +241,32 @@ without comments and without the values of Secrets.` + exitCodesOfCalls,
 			if history {
 				return printList(cmd, output, path+"/versions", text.Versions)
 			}
-			return printCall(cmd, output, admin.Request{Path: fmt.Sprintf("%s?version=%d", path, version)}, text.Manifest)
+			err = printCall(cmd, output, admin.Request{Path: fmt.Sprintf("%s?version=%d", path, version)}, text.Manifest)
+			if command := commandForKind(args[0]); err != nil && command != "" {
+				return fmt.Errorf("%w\nget prints only applied manifests; to see what is served, run 'headgate %s'", err, command)
+			}
+			return err
 		},
 	}
 	cmd.Flags().BoolVar(&history, "history", false, "list the versions of the manifest")
 	cmd.Flags().UintVar(&version, "version", 0, "print this earlier `version`")
 	cmd.MarkFlagsMutuallyExclusive("history", "version")
 	return withCallFlags(cmd, &output)
+}
+
+// commandForKind returns the command that a user of kubectl means by "get KIND", or "".
+func commandForKind(kind string) string {
+	switch kind {
+	case "ing", "ingress", "ingresses", "routes", "httproute", "httproutes", "grpcroute", "grpcroutes":
+		return "routes"
+	case "svc", "service", "services":
+		return "services"
+	case "pods", "endpoints", "backends":
+		return "backends"
+	case "gateway", "gateways":
+		return "gateways"
+	case "certs", "certificates":
+		return "certificates"
+	}
+	return ""
 }

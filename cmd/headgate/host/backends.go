@@ -15,9 +15,10 @@ import (
 func newBackends() *cobra.Command {
 	output := cli.TextOutput
 	cmd := &cobra.Command{
-		Use:     "backends [UPSTREAM]",
-		Aliases: []string{"peers"},
-		Short:   "List the upstreams, or show the endpoints of one",
+		Use:               "backends [UPSTREAM]",
+		Aliases:           []string{"peers"},
+		Short:             "List the upstreams, or show the endpoints of one",
+		ValidArgsFunction: cli.CompleteArgs(upstreamNames),
 		Long: `backends lists the upstreams of this host: the Service ports that get requests. With an argument it shows each
 endpoint (usually a pod) of that upstream: address, weight, state, requests in flight, consecutive failures, and
 the share of its weight that is in effect (less than 100% during a slow start). States:
@@ -49,6 +50,7 @@ Exit codes:
 				if err != nil {
 					return daemonCallError(err)
 				}
+				defer printHint(cmd, output, "'headgate services' lists the TCP and UDP ports.")
 				return cli.PrintResult(cmd.OutOrStdout(), output, list, text.Upstreams)
 			}
 			if args[0] == "" {

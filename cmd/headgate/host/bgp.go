@@ -18,11 +18,9 @@ func newBGP() *cobra.Command {
     asn: 64512
     peers: [{address: 10.0.0.1, asn: 64500, bfd: true}]
     advertisements: [{from: all}]`,
-		Args: cobra.NoArgs,
-		RunE: cli.NeedSubcommand,
 	}
 	cmd.AddCommand(newBGPStatus())
-	return cmd
+	return cli.RunAs(cmd, newBGPStatus())
 }
 
 func newBGPStatus() *cobra.Command {

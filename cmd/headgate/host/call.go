@@ -43,21 +43,28 @@ func printCall[T any](cmd *cobra.Command, format cli.OutputFormat, request admin
 
 // printList fetches all pages of a list from the daemon, and prints them as a single list.
 func printList[T any](cmd *cobra.Command, format cli.OutputFormat, path string, writeText func(io.Writer, []T) error) error {
+	all, err := fetchList[T](cmd, path)
+	if err != nil {
+		return err
+	}
+	return cli.PrintAs(cmd.OutOrStdout(), format, all, func(w io.Writer) error { return writeText(w, all.Items) })
+}
+
+func fetchList[T any](cmd *cobra.Command, path string) (api.Page[T], error) {
 	all := api.Page[T]{Items: []T{}}
 	for {
 		request := admin.Request{Path: fmt.Sprintf("%s?limit=1000&offset=%d", path, all.Next)}
 		page, err := callAPI[api.Page[T]](cmd, request)
 		if err != nil {
-			return err
+			return all, err
 		}
 		all.Items = append(all.Items, page.Items...)
 		all.Total = page.Total
 		all.Next = page.Next // the offset of the next page, or 0 after the last page
 		if all.Next <= 0 {
-			break
+			return all, nil
 		}
 	}
-	return cli.PrintAs(cmd.OutOrStdout(), format, all, func(w io.Writer) error { return writeText(w, all.Items) })
 }
 
 // withCallFlags adds the flags of every command that calls the API.
@@ -65,4 +72,11 @@ func withCallFlags(cmd *cobra.Command, format *cli.OutputFormat) *cobra.Command 
 	cli.AddConfigFlags(cmd, "runtime-dir")
 	cli.AddOutputFlag(cmd, format)
 	return cmd
+}
+
+// printHint uses standard error, so that a script that reads a table gets only its rows.
+func printHint(cmd *cobra.Command, format cli.OutputFormat, hint string) {
+	if format == cli.TextOutput {
+		cmd.PrintErrln("\n" + hint)
+	}
 }

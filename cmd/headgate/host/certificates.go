@@ -24,8 +24,9 @@ Exit codes:
 func newCertificates() *cobra.Command {
 	output := cli.TextOutput
 	cmd := &cobra.Command{
-		Use:   "certificates",
-		Short: "List and import certificates, and renew or revoke those from ACME",
+		Use:     "certificates",
+		Short:   "List, import, renew and revoke certificates",
+		Aliases: []string{"certs"},
 		Long: `certificates lists the certificates that this host serves, with their hostnames, issuer and expiry date. For ACME
 certificates, it also shows the next renewal. Hostnames whose certificate is pending or has failed are listed first,
 with the reason.` + certificateExitCodes,
@@ -43,13 +44,15 @@ with the reason.` + certificateExitCodes,
 		Reason string `json:"reason"`
 	})
 	revoke := certificateCommand(body, &cobra.Command{
-		Use:   "revoke NAME",
-		Short: "Revoke the certificate of a name, and order another one",
+		Use:               "revoke NAME",
+		Short:             "Revoke the certificate of a name, and order another one",
+		ValidArgsFunction: cli.CompleteArgs(hostnames),
 		Long: "revoke has the CA revoke a certificate from ACME. If an object still asks for the name, " +
 			"it gets a new certificate with a new key.",
 		Example: "  headgate certificates revoke shop.example.com --reason keyCompromise",
 	})
 	revoke.Flags().StringVar(&body.Reason, "reason", "unspecified", "unspecified, keyCompromise, superseded or cessationOfOperation")
+	cli.CompleteFlag(revoke, "reason", "unspecified", "keyCompromise", "superseded", "cessationOfOperation")
 	cmd.AddCommand(newCertificatesRenew(), newCertificatesNewAccount(), revoke)
 	cmd.AddCommand(newCertificatesImport())
 	return cmd

@@ -21,8 +21,9 @@ func newCertificatesRenew() *cobra.Command {
 		Force bool `json:"force"`
 	}
 	cmd := &cobra.Command{
-		Use:   "renew [NAME]",
-		Short: "Order the certificate of a name, or all missing ones, now",
+		Use:               "renew [NAME]",
+		Short:             "Order the certificate of a name, or all missing ones, now",
+		ValidArgsFunction: cli.CompleteArgs(hostnames),
 		Long: `renew has the group order a certificate from ACME now, also after a failure whose cause you have removed. It does not
 wait for the CA.
 

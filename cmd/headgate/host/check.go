@@ -13,8 +13,9 @@ import (
 
 func newCheck() *cobra.Command {
 	return checkCommand(&cobra.Command{
-		Use:   "check",
-		Short: "Check the configuration and this host",
+		Use:     "check",
+		Short:   "Check the configuration and this host",
+		Aliases: []string{"validate"},
 		Long: `check tests everything that the daemon needs. For each fault it prints the command that fixes it. It covers:
 
   - the configuration: all mistakes at once, and which changed keys need a reload or a restart

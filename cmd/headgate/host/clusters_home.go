@@ -18,8 +18,9 @@ func newClustersHomeCommand() *cobra.Command {
 	output := cli.TextOutput
 	var request home.Request
 	cmd := &cobra.Command{
-		Use:   "home CLUSTER",
-		Short: "Read routes, policies and Secrets from another cluster",
+		Use:               "home CLUSTER",
+		Short:             "Read routes, policies and Secrets from another cluster",
+		ValidArgsFunction: cli.CompleteArgs(clusterNames),
 		Long: `home makes another cluster the home, on all hosts of the group. The home provides the routes, policies and Secrets, and
 gets the statuses and Events. The shares of the traffic stay as they are; change them with 'headgate clusters shift'.
 

@@ -20,8 +20,9 @@ func newClustersWaitCommand() *cobra.Command {
 	output := cli.TextOutput
 	var timeout, sessionIdle time.Duration
 	cmd := &cobra.Command{
-		Use:   "wait CLUSTER",
-		Short: "Wait until no host sends traffic to a cluster",
+		Use:               "wait CLUSTER",
+		Short:             "Wait until no host sends traffic to a cluster",
+		ValidArgsFunction: cli.CompleteArgs(clusterNames),
 		Long: `wait returns when a cluster has drained on all hosts of the group, so that you can shut it down. Until then, it prints
 what is left: requests in flight, WebSockets, TCP connections, UDP flows, and recent requests of sticky sessions. Last,
 it waits for the proxy's idle keepalive connections to time out, which takes a second by default. Health checks do not

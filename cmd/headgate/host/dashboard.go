@@ -33,10 +33,13 @@ type grantFlags struct {
 
 func (g *grantFlags) addTo(cmd *cobra.Command, lifetimeUsage string) {
 	rolesUsage := "viewer may read; admin may also operate the host and apply manifests"
+	roles := []string{"viewer", "admin"}
 	if g.kind == auth.Token {
+		roles = append(roles, "metrics")
 		rolesUsage = "metrics may only scrape; " + rolesUsage
 	}
 	cmd.Flags().StringVar((*string)(&g.role), "role", string(g.role), "`role`: "+rolesUsage)
+	cli.CompleteFlag(cmd, "role", roles...)
 	cmd.Flags().DurationVar(&g.lifetime, "valid-for", g.lifetime, lifetimeUsage)
 }
 
@@ -140,8 +143,11 @@ func newTokenList() *cobra.Command {
 func newTokenRevoke() *cobra.Command {
 	output := cli.TextOutput
 	return withCallFlags(&cobra.Command{
-		Use:     "revoke NAME",
-		Short:   "Revoke a token or a session",
+		Use:   "revoke NAME",
+		Short: "Revoke a token or a session",
+
+		ValidArgsFunction: cli.CompleteArgs(itemNames("/tokens")),
+
 		Long:    `revoke ends a token or a session at once, with the sessions and event streams that were opened with it.` + exitCodesOfCalls,
 		Example: "  headgate token revoke terraform",
 		Args:    cli.RequireArgs("NAME"),

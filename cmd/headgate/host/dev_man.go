@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
+
+	"headgate/cmd/headgate/cli"
 )
 
 func newDevMan() *cobra.Command {
@@ -19,7 +21,9 @@ func newDevMan() *cobra.Command {
 zsh/vendor-completions and fish/vendor_completions.d. The pages carry the date of SOURCE_DATE_EPOCH, if that is set.`,
 		Example: "  headgate dev man --out build/share",
 		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return writeManPagesAndCompletions(cmd.Root(), out) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return writeManPagesAndCompletions(cli.WithSystemdCommands(cmd.Root()), out)
+		},
 	}
 	cmd.Flags().StringVar(&out, "out", "build/share", "`folder` to write to")
 	return cmd

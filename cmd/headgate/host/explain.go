@@ -27,8 +27,9 @@ type explainFlags struct {
 func newExplain() *cobra.Command {
 	f := &explainFlags{output: cli.TextOutput}
 	cmd := &cobra.Command{
-		Use:   "explain URL",
-		Short: "Show how a request is routed, and why",
+		Use:               "explain URL",
+		Short:             "Show how a request is routed, and why",
+		ValidArgsFunction: cli.CompleteArgs(routeURLs),
 		Long: `explain shows how a request is routed: listener, Gateway, host, rule, Ingress or route, Service, endpoints, ` +
 			`certificate and filters.
 If the request gets an error, it shows why, with the known problems of the objects involved. The result comes first.

@@ -16,8 +16,9 @@ import (
 func newGateways() *cobra.Command {
 	output := cli.TextOutput
 	cmd := &cobra.Command{
-		Use:   "gateways [NAMESPACE[/NAME]]",
-		Short: "List the Gateways with their addresses, listeners and routes",
+		Use:               "gateways [NAMESPACE[/NAME]]",
+		Short:             "List the Gateways with their addresses, listeners and routes",
+		ValidArgsFunction: cli.CompleteArgs(gatewayNames),
 		Long: `gateways lists the Gateways that this host is responsible for, and shows why a listener or a route is not served. The
 daemon computes this status itself, so the command also works without a cluster.
 
@@ -43,7 +44,7 @@ Exit codes:
 				return err
 			}
 			if len(args) == 1 && len(list.Gateways) == 0 {
-				return cli.Failed(fmt.Errorf("%q has no Gateway of headgate: write NAMESPACE or NAMESPACE/NAME, as headgate gateways lists them",
+				return cli.Failed(fmt.Errorf("%q has no Gateway of headgate: write NAMESPACE or NAMESPACE/NAME, or nothing to list all",
 					args[0]))
 			}
 			return cli.PrintResult(cmd.OutOrStdout(), output, list, text.Gateways)

@@ -20,11 +20,17 @@ func newGossip() *cobra.Command {
 		Long: `The hosts that share VIPs form a group. Its members find each other by gossip, encrypted with one shared secret. These
 commands create that secret, show the members and why other hosts are not members, and replace the secret on all hosts
 without an interruption.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newGossipGenkey(), newGossipStatus(), newGossipRotate())
-	return cmd
+	return cli.RunAs(cmd, newGossipStatus())
+}
+
+func newMembers() *cobra.Command {
+	return cli.RunAs(&cobra.Command{
+		Use:   "members",
+		Short: "List the hosts of the group",
+		Long:  "members is another name for 'headgate gossip status'.",
+	}, newGossipStatus())
 }
 
 func newGossipGenkey() *cobra.Command {

@@ -18,10 +18,10 @@ import (
 func Commands() []*cobra.Command {
 	return []*cobra.Command{
 		newInit(), newJoin(), newWebhook(), newScrapeConfig(), newCheck(), newDoctor(),
-		newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(),
-		newCertificates(), newSupportBundle(),
-		newReload(), newDrain(), newUndrain(), newVIP(), newBGP(), newGossip(), newAccept(), newLogLevel(), newToken(),
-		newClusters(), newBackup(), newRestore(),
+		newStatus(), newTop(), newDashboard(), newExplain(), newReach(), newSupportBundle(),
+		cli.WithListVerb(newRoutes()), cli.WithListVerb(newBackends()), cli.WithListVerb(newServices()), cli.WithListVerb(newGateways()),
+		cli.WithListVerb(newCertificates()), cli.WithListVerb(newVIP()), cli.WithListVerb(newMembers()), cli.WithListVerb(newClusters()),
+		newReload(), newDrain(), newUndrain(), newBGP(), newGossip(), newAccept(), newLogLevel(), newToken(), newBackup(), newRestore(),
 		newApply(), newGet(), newDelete(), newRollback(), newDiff(), newRender(), newPlugin(),
 		newRun(), newProxy(), newStream(), newDev(),
 	}

@@ -76,5 +76,6 @@ Exit codes:
 	cli.AddConfigFlags(cmd, "runtime-dir")
 	cli.AddOutputFlag(cmd, &output)
 	cmd.Flags().StringVar(&processName, "process", processDaemon, "`name` of the process: daemon or vip")
+	cli.CompleteFlag(cmd, "process", processDaemon, "vip")
 	return cmd
 }

@@ -40,6 +40,7 @@ a Secret with the key token, or with tls.crt and tls.key.
 	cli.AddConfigFlags(cmd, "runtime-dir")
 	flags := cmd.Flags()
 	flags.StringVar(&f.format, "format", "operator", "`format`: operator, prometheus or certificate")
+	cli.CompleteFlag(cmd, "format", "operator", "prometheus", "certificate")
 	flags.StringVar(&f.Address,
 		"address", "", "IP `address` or DNS name at which Prometheus reaches this host (default: that of metrics.remote.listen)")
 	flags.StringVar(&f.Namespace, "namespace", "monitoring", "`namespace` of the objects and of the Secret")

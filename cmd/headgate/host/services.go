@@ -15,11 +15,12 @@ import (
 func newServices() *cobra.Command {
 	output := cli.TextOutput
 	cmd := &cobra.Command{
-		Use:   "services [NAMESPACE[/NAME]]",
-		Short: "List the TCP and UDP services and the address pools",
+		Use:               "services [NAMESPACE[/NAME]]",
+		Short:             "List the TCP and UDP services and the address pools",
+		ValidArgsFunction: cli.CompleteArgs(serviceNames),
 		Long: `services lists the TCP and UDP ports that this host serves: those of Services of type LoadBalancer, of
-tcp-services and udp-services, and of hosts whose TLS is passed through. It also lists load balancers that wait for an
-address, and why. For the Services behind HTTP routes, see 'headgate backends'.
+tcp-services and udp-services, of hosts whose TLS is passed through, and of the control plane's VIP. It also lists load
+balancers that wait for an address, and why. For the Services behind HTTP routes, see 'headgate backends'.
 
 PODS counts ready endpoints and all endpoints. OPEN and TOTAL count connections through this host, so ask the owner of the
 address ('headgate vip status'). Methods:
@@ -45,9 +46,10 @@ Exit codes:
 			if len(args) == 1 {
 				list = list.FilterByName(args[0])
 				if len(list.Services) == 0 {
-					return cli.Failed(fmt.Errorf("%q has no TCP or UDP service: headgate services lists them", args[0]))
+					return cli.Failed(fmt.Errorf("%q has no TCP or UDP service: leave out the name to list all", args[0]))
 				}
 			}
+			defer printHint(cmd, output, "'headgate backends' lists the Services behind HTTP routes.")
 			return cli.PrintResult(cmd.OutOrStdout(), output, list, text.Services)
 		},
 	}

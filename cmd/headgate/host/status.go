@@ -16,13 +16,13 @@ import (
 func newStatus() *cobra.Command {
 	output := cli.TextOutput
 	var wait time.Duration
+	var verbose bool
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the health of this host, and the problems of objects",
-		Long: `status shows the state of this host: whether its cluster or folders can be read, the desired revision and
-the one that the proxy acknowledged, each worker, the VIP process and the stream process, the last reload and its
-reason, the state log, and every problem of an object with what to change. It begins with the state of the host and
-its conditions, each with a code and a remedy:
+		Long: `status begins with the state of this host. It then lists each cause that needs attention, with its name, its severity and a
+remedy: conditions of the host, failing routes, expiring certificates and problems of objects. Internals, such as workers and
+revisions, appear if they have a fault, or with --verbose. The states are:
 
   ok               there is no condition; single objects may still have problems
   NEEDS ATTENTION  the host does its work, but for example a route fails, a worker has crashed, or a partner is down
@@ -44,15 +44,10 @@ Exit codes:
   3  invalid usage or configuration`,
 		Example: `  headgate status
   headgate status --wait && headgate undrain
-  headgate status --wait=30s
+  headgate status --wait 30s --verbose
   headgate status -o json | jq '.problems[] | .namespace + "/" + .name + ": " + .message'
   headgate status --runtime-dir /run/headgate`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 1 && cmd.Flags().Changed("wait") {
-				return cli.UsageError(fmt.Errorf("unexpected argument %q: write the time with an equals sign, such as --wait=30s", args[0]))
-			}
-			return cobra.NoArgs(cmd, args)
-		},
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if wait < 0 {
 				return cli.UsageError(fmt.Errorf("--wait: %s is negative: write a time such as --wait=30s", wait))
@@ -68,12 +63,16 @@ Exit codes:
 			if err != nil {
 				return &cli.ExitError{Code: cli.ExitUnreachable, Err: fmt.Errorf("ask the daemon: %w", err)}
 			}
+			writeText := text.Status
+			if verbose {
+				writeText = text.VerboseStatus
+			}
 			// Normalized completes and sorts the status for output. The exit code is 1 if Degraded lists at least one fault.
-			return cli.PrintWithFaults(cmd, output, status.Normalized(), text.Status, len(status.Degraded()))
+			return cli.PrintWithFaults(cmd, output, status.Normalized(), writeText, len(status.Degraded()))
 		},
 	}
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` until the newest state is in force and the host is not degraded")
-	cmd.Flags().Lookup("wait").NoOptDefVal = "2m" // the value of --wait without a time
+	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "also show processes, revisions, resources and all failed requests")
 	cli.AddConfigFlags(cmd, "runtime-dir")
 	cli.AddOutputFlag(cmd, &output)
 	return cmd

@@ -25,7 +25,7 @@ import (
 func newVIP() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "vip",
-		Short: "Show and move the virtual IP addresses (VIPs) that the group shares",
+		Short: "Show and move the group's virtual IP addresses (VIPs)",
 		Long: `Each VIP has one owner among the members of the group. If the owner fails, another member takes over.
 'headgate vip run' is the process that does this. It needs neither the daemon nor the cluster, and
 asks the proxy on this host whether it can serve. The other commands talk to that process.
@@ -34,8 +34,6 @@ A VIP is configured in headgate.yaml:
 
   gossip: {members: [192.0.2.11, 192.0.2.12], keyFile: /etc/headgate/gossip.key}
   vip: {interface: eth0, addresses: [192.0.2.10]}`,
-		Args: cobra.NoArgs,
-		RunE: cli.NeedSubcommand,
 	}
 	legacyImport := workstation.NewMigrateKeepalived()
 	// Release 0.2 offered `headgate migrate keepalived` as `headgate vip import`. The old name still works.
@@ -43,7 +41,7 @@ A VIP is configured in headgate.yaml:
 	legacyImport.Hidden = true
 	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), legacyImport)
 	cmd.AddCommand(newVIPSaveConfig())
-	return cmd
+	return cli.RunAs(cmd, newVIPStatus())
 }
 
 func newVIPRun() *cobra.Command {
@@ -228,8 +226,9 @@ Exit codes:
 
 func newVIPMove() *cobra.Command {
 	return forwardToVIPProcess(&cobra.Command{
-		Use:   "move VIP HOST",
-		Short: "Move a VIP to another host, without refusing a connection",
+		Use:               "move VIP HOST",
+		Short:             "Move a VIP to another host, without refusing a connection",
+		ValidArgsFunction: cli.CompleteArgs(vipNames, memberNames),
 		Long: `move asks the owner of the VIP, this host or another, to give it to HOST, and waits until it is there. HOST keeps it for
 as long as it can serve it, even if another host has a higher priority. VIP is a name or an address.` + exitCodesOfVIPCommands,
 		Example: `  headgate vip move 192.0.2.10 edge2`,
@@ -239,8 +238,9 @@ as long as it can serve it, even if another host has a higher priority. VIP is a
 
 func newVIPRelease() *cobra.Command {
 	return forwardToVIPProcess(&cobra.Command{
-		Use:   "release VIP",
-		Short: "Give up a VIP on this host",
+		Use:               "release VIP",
+		Short:             "Give up a VIP on this host",
+		ValidArgsFunction: cli.CompleteArgs(vipNames),
 		Long: `release gives the VIP to another host, or to nobody if no other host can serve it. This host does not take it again
 until 'headgate undrain', a 'headgate vip move' to it, or a restart of its VIP process.` + exitCodesOfVIPCommands,
 		Example: `  headgate vip release 192.0.2.10`,

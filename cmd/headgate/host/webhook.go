@@ -29,6 +29,7 @@ Exit codes:
 // webhook.
 type webhookFlags struct {
 	kubeconfig, address, policy string
+	kubeContext                 string
 	print                       bool
 	wait                        time.Duration
 	output                      cli.OutputFormat
@@ -63,6 +64,7 @@ func (f *webhookFlags) setUpCommand(cmd *cobra.Command, run func(*cobra.Command,
 	cli.AddConfigFlags(cmd)
 	cmd.Flags().StringVar(&f.kubeconfig,
 		"kubeconfig", "", "`file` with an administrator's credentials (default $KUBECONFIG or ~/.kube/config)")
+	cli.AddContextFlag(cmd, &f.kubeContext)
 	return cmd
 }
 
@@ -76,7 +78,7 @@ func (f *webhookFlags) addProbeFlags(cmd *cobra.Command, defaultWait time.Durati
 
 func (f *webhookFlags) connectToCluster(cmd *cobra.Command, c config.Config) (*webhooksetup.Cluster, error) {
 	secretRef, _ := config.ParseKey(c.Webhook.Secret) // the Secret's namespace and name; validated when the configuration was loaded
-	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, secretRef)
+	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, f.kubeContext, secretRef)
 	// Failed gives an error the exit code 1, and returns nil for nil.
 	return cluster, cli.Failed(err)
 }
@@ -102,6 +104,7 @@ controller. install sets Fail only after the webhook has responded.
 	cmd.Flags().StringVar(&f.address,
 		"address", "", "`host:port` at which the API server calls (default webhook.listen, or the first VIP with its port)")
 	cmd.Flags().StringVar(&f.policy, "failure-policy", "", "`policy` while the webhook does not answer: Ignore (the default) or Fail")
+	cli.CompleteFlag(cmd, "failure-policy", "Ignore", "Fail")
 	cmd.Flags().BoolVar(&f.print, "print", false, "print the objects as YAML instead of storing them")
 	return f.addProbeFlags(cmd, 15*time.Second)
 }

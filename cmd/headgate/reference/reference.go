@@ -4,17 +4,16 @@ package reference
 
 import (
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"sigs.k8s.io/yaml"
 
 	"headgate/api/admin"
 	"headgate/api/nginxmetrics"
 	"headgate/api/vipmetrics"
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/daemon"
 	"headgate/gateway/annotations"
@@ -118,7 +117,7 @@ Run headgate reload --dry-run to see which one a changed file needs. Both proces
 `, "`"+config.DefaultFile+"`")
 	for _, k := range config.Keys() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n",
-			k.Name, escapeCell(k.Values), inlineCode(defaultOf(k.Name)), escapeCell(k.Description()), k.Change)
+			k.Name, escapeCell(k.Values), inlineCode(cli.DefaultOf(k.Name)), escapeCell(k.Description()), k.Change)
 	}
 	b.WriteString("\n## Examples\n\nKeys whose default value is not a useful example:\n\n```yaml\n")
 	for _, k := range config.Keys() {
@@ -146,31 +145,6 @@ func quoteForFlowMapping(value string) string {
 		return `"` + value + `"`
 	}
 	return value
-}
-
-// defaultOf returns the default of a key as YAML.
-func defaultOf(key string) string {
-	value := reflect.ValueOf(config.Default().Value(key))
-	if value.Kind() == reflect.Slice && value.Len() == 0 {
-		return "[]"
-	}
-	text, err := yaml.Marshal(value.Interface())
-	if err != nil { // cannot happen: every field of Config can be marshalled
-		panic(err)
-	}
-	if value.Kind() == reflect.Slice {
-		return "[" + strings.Join(listItems(string(text)), ", ") + "]"
-	}
-	return strings.TrimSpace(string(text))
-}
-
-// listItems returns the items of a YAML block list, which has one "- item" per line.
-func listItems(text string) []string {
-	var items []string
-	for line := range strings.Lines(text) {
-		items = append(items, strings.TrimSpace(strings.TrimPrefix(line, "-")))
-	}
-	return items
 }
 
 func renderAnnotationsPage() string {

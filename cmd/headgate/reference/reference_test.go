@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/gateway/annotations"
 	"headgate/gateway/filter/all"
@@ -81,7 +82,7 @@ func TestDefaults(t *testing.T) {
 		"controllerNames": "[headgate.io/ingress]", "sslRedirect": "true", "publish.httpsPort": "443",
 		"listeners.http": "[0.0.0.0:80, '[::]:80']",
 	} {
-		if got := defaultOf(key); got != want {
+		if got := cli.DefaultOf(key); got != want {
 			t.Errorf("default of %s: %s, want %s", key, got, want)
 		}
 	}
@@ -95,7 +96,7 @@ func TestDefaultsOfAnnotations(t *testing.T) {
 	for _, a := range slices.Concat(all.Annotations(), annotations.ServiceAnnotations()) {
 		for _, found := range setting.FindAllStringSubmatch(a.Default, -1) {
 			key, want := found[1], found[2]
-			if got := defaultOf(key); got != want && got != equivalentSpelling[want] {
+			if got := cli.DefaultOf(key); got != want && got != equivalentSpelling[want] {
 				t.Errorf("%s says that %s is %s by default; it is %s", a.Name, key, want, got)
 			}
 			checked++

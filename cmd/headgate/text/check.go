@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 
+	"headgate/cmd/headgate/text/terminal"
 	"headgate/ops/doctor"
 )
 
@@ -23,7 +24,8 @@ func Checks(w io.Writer, report doctor.Report) error {
 		}
 	}
 	fmt.Fprintf(&b, "\nok: %d, warnings: %d, failed: %d\n", report.Count(doctor.OK), report.Count(doctor.Warn), report.Count(doctor.Fail))
-	if _, err := io.WriteString(w, b.String()); err != nil {
+	const messageColumn = 18
+	if err := terminal.Print(w, b.String(), messageColumn); err != nil {
 		return fmt.Errorf("write the report: %w", err)
 	}
 	return nil

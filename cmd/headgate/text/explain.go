@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text/terminal"
 	"headgate/gateway/failure"
 	"headgate/ops/explain"
@@ -23,10 +24,14 @@ func Explanation(w io.Writer, e explain.Explanation) error {
 	p.printRouting(e)
 	p.printEndpoints(e)
 	p.printCertificate(e.Certificate)
-	for i, problem := range e.Problems {
-		p.AddLine(labelIfFirst(i, "problems"), "%s", problem.Line())
-	}
+	printProblems(&p.Page, e.Problems)
 	return p.Print(w)
+}
+
+func printProblems(page *terminal.Page, problems []admin.Problem) {
+	for i, p := range problems {
+		page.AddLine(labelIfFirst(i, "problems"), "%s %s: %s: %s", p.Severity(), admin.OneLine(p.Place()), p.Reason, admin.OneLine(p.Message))
+	}
 }
 
 type explainPage struct{ terminal.Page }
@@ -56,13 +61,14 @@ func (p *explainPage) printOutcome(e explain.Explanation) {
 		if e.Status != 0 {
 			label = fmt.Sprint(e.Status)
 		}
-		p.AddLine(label, "%s: %s", e.Reason, e.Why)
+		p.AddLine(label, "%s: %s", ifElse(e.Cause != "", e.Cause+" (critical)", string(e.Reason)), e.Why)
 	}
 	for _, hint := range e.Hints {
 		p.AddLine("", "- %s", hint)
 	}
-	// FailureReason is a code such as "rate-limited", for which package failure has advice.
-	if e.FailureReason != "" {
+	if isProblem := e.Cause != "" && e.Cause != string(e.FailureReason); isProblem { // The problem has better advice than the reason.
+		e.Failures = slices.DeleteFunc(slices.Clone(e.Failures), func(f failure.Summary) bool { return f.Reason == e.FailureReason })
+	} else if e.FailureReason != "" {
 		p.AddLine("reason", "%s. %s", e.FailureReason, failure.Describe(e.FailureReason).Advice)
 	}
 	printFailures(&p.Page, e.Failures)

@@ -23,15 +23,15 @@ func fullestOfEachKind(resources []admin.Resource) (fullest []admin.Resource) {
 	return fullest
 }
 
-// printResources prints the resources section of `headgate status`: the fullest resource of each kind, and every other resource that
-// is running out.
+// printResources prints the resources section of `headgate status`: every resource that is running out, and with --verbose
+// the fullest of each kind.
 func (p *statusPage) printResources(s admin.Status) {
 	// The outer loop goes through the kinds, so that the lines of one kind stay together. The inner loop prints that kind's resources.
 	label := "resources"
 	for _, fullest := range fullestOfEachKind(s.Resources) {
 		for _, r := range s.Resources {
 			switch {
-			case r.Kind != fullest.Kind:
+			case r.Kind != fullest.Kind, !p.verbose && r.State != admin.ResourceLow: // An exhausted resource is listed as a cause.
 				continue
 			case r.State != admin.ResourceOK:
 				p.AddLine(label, "%s %s", strings.ToUpper(string(r.State)), r.String())

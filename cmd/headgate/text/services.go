@@ -20,7 +20,7 @@ func Services(w io.Writer, list services.List) error {
 		fmt.Fprintln(table, "SERVICE\tADDRESS\tPORT\tPODS\tMETHOD\tOPEN\tTOTAL\tSTATE")
 	}
 	for _, s := range list.Services {
-		name := s.Namespace + "/" + s.Name
+		name := s.FullName()
 		portColumns := "-\t-\t-"    // PORT, PODS and METHOD
 		connectionColumns := "-\t-" // OPEN and TOTAL
 		// If the port does not come from a plain Service, add a hint to the name: the kind of object, the TLS server name or the backend.

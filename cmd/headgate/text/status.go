@@ -6,21 +6,45 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"headgate/api/admin"
 	"headgate/cmd/headgate/text/terminal"
+	"headgate/gateway/failure"
 	"headgate/internal/health"
+	"headgate/ops/overview"
 )
 
-// Status prints the output of `headgate status` for one edge host, starting with the conditions that need attention.
-//
-// A "revision" numbers the routing state that the daemon pushes to nginx, and a "generation" identifies an nginx configuration. The
-// "grade" is the health rating by which the hosts decide who owns a virtual IP.
-func Status(w io.Writer, s admin.Status) error {
-	p := &statusPage{Page: terminal.Page{LabelWidth: 13, ControlReplacement: ' '}, now: s.Time}
-	p.printSummary(s)
+// maxCausesPerCode keeps a thousand failing Services from hiding that another host is down.
+const maxCausesPerCode = 10
+
+// Status prints what needs attention on an edge host, and what it serves. Internals appear only if they have a fault.
+func Status(w io.Writer, s admin.Status) error { return (&statusPage{}).print(w, s) }
+
+// VerboseStatus is Status with all internals.
+func VerboseStatus(w io.Writer, s admin.Status) error {
+	return (&statusPage{verbose: true}).print(w, s)
+}
+
+func (p *statusPage) print(w io.Writer, s admin.Status) error {
+	p.Page, p.now = terminal.Page{LabelWidth: 13, ControlReplacement: ' '}, s.Time
+	conditions := s.AllConditions()
+	p.AddLine("headgate", "%s", formatState(conditions.State()))
+	p.printCauses(overview.Causes(s, conditions))
+	printFailures(&p.Page, slices.DeleteFunc(slices.Clone(s.FailedRequests), func(f failure.Summary) bool {
+		return !p.verbose && (f.Class == failure.Routine || isListedAsCause(f, conditions, s.Problems))
+	}))
+	for i, line := range slices.Concat(s.IgnoredIngresses, s.IgnoredServices) {
+		p.AddLine(labelIfFirst(i, "ignored"), "%s", line)
+	}
+	if s.Grade.Grade != "" && (p.verbose || s.Grade.Grade.Level() > 0) { // Daemons of older releases report no grade.
+		p.AddLine("grade", "%s", s.Grade)
+	}
+	if p.verbose {
+		p.AddLine("daemon", "%s, PID %d, started %s", s.Version, s.PID, p.ago(s.Started))
+	}
 	p.printSource(s)
 	p.printClusters(s)
 	p.printRevision(s)
@@ -31,12 +55,16 @@ func Status(w io.Writer, s admin.Status) error {
 	p.printHealthChecks(s.HealthChecks)
 	p.printResources(s)
 	p.printActivity(s)
-	printFailures(&p.Page, s.FailedRequests)
-	for i, line := range s.IgnoredIngresses {
-		p.AddLine(labelIfFirst(i, "ignored"), "%s", line) // only the first line gets the label
-	}
-	p.printProblems(s.Problems)
+	p.AddLine("problems", "%s", ifElse(len(s.Problems) == 0, "none", strconv.Itoa(len(s.Problems))))
 	return p.Print(w)
+}
+
+func isListedAsCause(f failure.Summary, conditions health.List, problems []admin.Problem) bool {
+	isItsCondition := func(c health.Condition) bool { return c.FailureReason == string(f.Reason) && c.Subject == f.Host }
+	isItsProblem := func(p admin.Problem) bool {
+		return !p.Warning && p.Kind == f.Kind && p.Namespace+"/"+p.Name == f.Object
+	}
+	return slices.ContainsFunc(conditions, isItsCondition) || f.Reason == failure.RouteClosed && slices.ContainsFunc(problems, isItsProblem)
 }
 
 // statusPage builds the status output. It shows times relative to now, which is the time at which the status was taken.
@@ -44,7 +72,8 @@ type statusPage struct {
 	// Page lays out two columns, and replaces control characters. Its AddLine takes the label for the left column, and then a format and its
 	// arguments. An empty label continues the previous entry.
 	terminal.Page
-	now time.Time
+	now     time.Time
+	verbose bool
 }
 
 func (p *statusPage) ago(t time.Time) string {
@@ -67,17 +96,28 @@ func formatState(state health.State) string {
 	return ifElse(state == health.OK, string(state), strings.ToUpper(string(state)))
 }
 
-func (p *statusPage) printSummary(s admin.Status) {
-	conditions := s.AllConditions()
-	p.AddLine("headgate", "%s", formatState(conditions.State()))
-	for _, c := range conditions.Abridged() { // at most ten of each kind
-		p.AddLine("", "- %s", admin.OneLine(c.Message))
-		p.AddLine("", "  %s (%s) → %s", c.Code, c.Severity, c.Remedy)
+func (p *statusPage) printCauses(causes []overview.Attention) {
+	counts := map[health.Code]int{}
+	omitted := 0
+	for _, c := range causes {
+		if counts[c.Code]++; c.Code != "" && counts[c.Code] > maxCausesPerCode && !p.verbose {
+			omitted++
+			continue
+		}
+		p.AddLine("", "- %s", c.Sentence)
+		for _, effect := range c.Effects {
+			p.AddLine("", "  effect: %s", effect)
+		}
+		p.AddLine("", "  %s (%s) → %s", c.Cause, c.Severity, c.Remedy)
 	}
-	if s.Grade.Grade != "" { // The inner Grade is the rating, such as "impaired". Daemons of older releases report none.
-		p.AddLine("grade", "%s", s.Grade)
+	if omitted > 0 {
+		p.AddLine("", "- and %d more of these kinds; add --verbose to see them", omitted)
 	}
-	p.AddLine("daemon", "%s, PID %d, started %s", s.Version, s.PID, p.ago(s.Started))
+}
+
+// countOf suits only nouns whose plural ends in a plain "s".
+func countOf(n int, noun string) string {
+	return fmt.Sprintf("%d %s%s", n, noun, ifElse(n == 1, "", "s"))
 }
 
 // printSource prints where the Kubernetes objects come from, such as an API server or files, and whether that source works.
@@ -101,14 +141,17 @@ func ifElse(condition bool, ifTrue, ifFalse string) string { //nolint:revive // 
 }
 
 func (p *statusPage) printRevision(s admin.Status) {
-	p.AddLine("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
+	if p.verbose || s.LastKnownGood || s.Revision.Desired != s.Revision.Applied {
+		p.AddLine("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
+	}
 	// LastKnownGood means that the daemon has not read the Kubernetes objects yet, so nginx still serves an earlier routing state. The
 	// daemon then takes the counts from the "state log", its copy of that state on disk. If the copy has another revision, they stay empty.
 	if s.LastKnownGood && s.Counts == (admin.Counts{}) {
 		p.AddLine("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
 	} else {
-		p.AddLine("serves", "%d hosts, %d routes, %d upstreams, %d endpoints, %d certificates",
-			s.Counts.Hostnames, s.Counts.Routes, s.Counts.Upstreams, s.Counts.Endpoints, s.Counts.Certificates)
+		c := s.Counts
+		p.AddLine("serves", "%s, %s, %s, %s, %s", countOf(c.Hostnames, "host"), countOf(c.Routes, "route"),
+			countOf(c.Upstreams, "upstream"), countOf(c.Endpoints, "endpoint"), countOf(c.Certificates, "certificate"))
 	}
 	if lastGood := s.LastKnownGoodState; lastGood != nil {
 		age := ""
@@ -117,7 +160,7 @@ func (p *statusPage) printRevision(s admin.Status) {
 		}
 		p.AddLine("", "the last known good state, revision %d%s", lastGood.Revision, age)
 	}
-	if len(s.Certificates) > 0 {
+	if p.verbose && len(s.Certificates) > 0 {
 		first := s.Certificates[0] // the list is sorted by expiry
 		p.AddLine("", "first to expire: %s on %s", first.ID, first.NotAfter.UTC().Format(time.DateOnly))
 	}
@@ -131,6 +174,9 @@ func (p *statusPage) printProxy(s admin.Status) {
 	// Mode is "managed" if the daemon starts nginx, and otherwise "external".
 	if !proxy.Reachable {
 		p.AddLine("proxy", "%s, DOES NOT ANSWER", proxy.Mode)
+		return
+	}
+	if !p.verbose && !slices.ContainsFunc(proxy.Workers, func(w admin.Worker) bool { return len(w.Errors) > 0 }) {
 		return
 	}
 	p.AddLine("proxy", "%s, nginx %s, master PID %d, generation %s",
@@ -159,7 +205,7 @@ func (p *statusPage) printProcess(label string, process *admin.Process) {
 	case process == nil: // print nothing
 	case process.Error != "":
 		p.AddLine(label, "DOES NOT ANSWER")
-	default:
+	case p.verbose:
 		p.AddLine(label, "%s, PID %d", cmp.Or(process.Version, "an older release"), process.PID)
 	}
 }
@@ -171,8 +217,8 @@ func (p *statusPage) printGroup(g admin.Group) {
 	if g.Compared == 0 && len(g.Replication.ErrorsByHost) == 0 {
 		return
 	}
-	p.AddLine("group", "compared with %d other host%s: %s",
-		g.Compared, ifElse(g.Compared == 1, "", "s"), ifElse(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
+	p.AddLine("group", "compared with %s: %s",
+		countOf(g.Compared, "other host"), ifElse(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
 }
 
 func formatBytes(n int64) string {
@@ -190,20 +236,29 @@ func shortenHash(hash string) string {
 	return hash
 }
 
-// printHealthChecks prints the totals of the active health checks of endpoints, if there are any.
 func (p *statusPage) printHealthChecks(h admin.Health) {
-	if h.Up+h.Down+h.Unknown == 0 {
-		return
+	if h.Down > 0 || p.verbose && h.Up+h.Unknown > 0 {
+		p.AddLine("checks", "%s up, %d down, %d not yet known", countOf(h.Up, "endpoint"), h.Down, h.Unknown)
 	}
-	p.AddLine("checks", "%d endpoints up, %d down, %d not yet known", h.Up, h.Down, h.Unknown)
 	if len(h.AllDown) > 0 {
-		p.AddLine("", "%d upstreams have only endpoints that are down, such as %s; those still get requests", len(h.AllDown), h.AllDown[0])
+		p.AddLine("", "if all endpoints of an upstream are down, they still get requests")
 	}
 }
 
 func (p *statusPage) printActivity(s admin.Status) {
-	// In a sync run (a "pass"), the daemon builds the routing state. In a push, it sends the changes to nginx.
-	p.AddLine("sync runs", "%d (%d failed), %d pushes", s.Passes, s.Failures, s.Pushes)
+	if p.verbose || s.Error != "" {
+		p.AddLine("sync runs", "%d (%d failed), %d %s", s.Passes, s.Failures, s.Pushes, ifElse(s.Pushes == 1, "push", "pushes"))
+	}
+	if p.verbose || s.LastReload != nil && s.LastReload.Error != "" {
+		p.printReloads(s)
+	}
+	if p.verbose || s.StateLog.Error != "" {
+		p.AddLine("state log", "revision %d, %s, %s",
+			s.StateLog.Revision, formatBytes(s.StateLog.SizeBytes), ifElse(s.StateLog.Error == "", "healthy", "FAILING"))
+	}
+}
+
+func (p *statusPage) printReloads(s admin.Status) {
 	var reloads []string
 	for _, reason := range slices.Sorted(maps.Keys(s.Reloads)) {
 		reloads = append(reloads, fmt.Sprintf("%s %d", reason, s.Reloads[reason]))
@@ -217,18 +272,5 @@ func (p *statusPage) printActivity(s admin.Status) {
 		if r.Error != "" {
 			p.AddLine("", "it FAILED: %s", admin.OneLine(r.Error))
 		}
-	}
-	p.AddLine("state log", "revision %d, %s, %s",
-		s.StateLog.Revision, formatBytes(s.StateLog.SizeBytes), ifElse(s.StateLog.Error == "", "healthy", "FAILING"))
-}
-
-func (p *statusPage) printProblems(problems []admin.Problem) {
-	if len(problems) == 0 {
-		p.AddLine("problems", "none")
-		return
-	}
-	p.AddLine("problems", "%d", len(problems))
-	for _, problem := range problems {
-		p.AddLine("", "%s", problem.Line())
 	}
 }

@@ -34,7 +34,7 @@ func TestStatusNamesAnAnnotationOnce(t *testing.T) {
 		Kind: "Ingress", Namespace: "shop", Name: "web", Field: "metadata.annotations[example.io/auth]",
 		Reason: "InvalidAnnotation", Message: "annotation example.io/auth: the URL is invalid",
 	}}})
-	if want := "problem Ingress shop/web: InvalidAnnotation: annotation example.io/auth: the URL is invalid\n"; !strings.HasSuffix(got, want) {
-		t.Errorf("got:\n%s\nwant it to end with:\n%s", got, want)
+	if want := "- Ingress shop/web: annotation example.io/auth: the URL is invalid\n"; !strings.Contains(got, want) {
+		t.Errorf("got:\n%s\nwant it to contain:\n%s", got, want)
 	}
 }

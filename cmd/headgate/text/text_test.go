@@ -16,7 +16,10 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-func TestStatus(t *testing.T)      { checkGoldenOutputs(t, "api/admin", "status", Status) }
+func TestStatus(t *testing.T) { checkGoldenOutputs(t, "api/admin", "status", Status) }
+func TestVerboseStatus(t *testing.T) {
+	checkGoldenOutputs(t, "api/admin", "status-verbose", VerboseStatus)
+}
 func TestVIPStatus(t *testing.T)   { checkGoldenOutputs(t, "daemon/vipd", "vip", VIPStatus) }
 func TestExplanation(t *testing.T) { checkGoldenOutputs(t, "ops/explain", "explain", Explanation) }
 

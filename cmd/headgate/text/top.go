@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/text/terminal"
 	"headgate/internal/health"
 	"headgate/ops/overview"
 	"headgate/ops/services"
@@ -35,8 +36,8 @@ const sparkWidth = 45
 func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	var page strings.Builder
 	table := tabwriter.NewWriter(&page, 0, 0, columnGap, ' ', 0)
-	fmt.Fprintf(table, "%s  %s  revision %d: %d hosts, %d routes, %d endpoints\n\n",
-		o.Host, o.Time.Format(time.TimeOnly), o.Revision, o.Counts.Hostnames, o.Counts.Routes, o.Counts.Endpoints)
+	fmt.Fprintf(table, "%s  %s  revision %d: %s, %s, %s\n\n", o.Host, o.Time.Format(time.TimeOnly), o.Revision,
+		countOf(o.Counts.Hostnames, "host"), countOf(o.Counts.Routes, "route"), countOf(o.Counts.Endpoints, "endpoint"))
 	v.printAttentionItems(table, o)
 	v.printResources(table, o.Resources)
 	shownTraffic := o.Traffic
@@ -51,8 +52,7 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	v.printFailures(table, shownTraffic.Failures)
 	v.printRoutes(table, shownTraffic)
 	_ = table.Flush() // writing to a strings.Builder cannot fail
-	_, err := io.WriteString(w, v.Fit(page.String()))
-	return err
+	return terminal.PrintUnwrapped(w, v.Fit(page.String()))
 }
 
 // Fit truncates a page to the width and height of the terminal.
@@ -86,10 +86,11 @@ func (v TopView) printAttentionItems(w io.Writer, o overview.Overview) {
 	}
 	shown := v.limitRows(len(o.Attention))
 	for _, a := range o.Attention[:shown] {
-		fmt.Fprintf(w, "%s\t%s\n\t→ %s\n", strings.ToUpper(string(a.Severity)), a.Sentence, a.Remedy)
+		sentences := strings.Join(append([]string{a.Sentence}, a.Effects...), "; ")
+		fmt.Fprintf(w, "%s\t%s\n\t%s → %s\n", a.Severity, sentences, cmp.Or(a.Cause, string(a.Code)), a.Remedy)
 	}
 	if n := len(o.Attention) - shown + o.MoreAttention; n > 0 { // MoreAttention counts the items that the daemon has omitted
-		fmt.Fprintf(w, "and %d more: headgate top --once, headgate status\n", n)
+		fmt.Fprintf(w, "and %d more: headgate status\n", n)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"headgate/api/vipclient"
 	"headgate/cmd/headgate/text/terminal"
+	"headgate/internal/health"
 	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
 )
@@ -82,6 +83,9 @@ func (p *vipPage) printSummary(s vipclient.Status) {
 		for _, why := range s.Degraded {
 			p.AddLine("", "- %s", why)
 		}
+		if slices.ContainsFunc(s.AllConditions(), func(c health.Condition) bool { return c.Remedy == health.RunDoctor }) {
+			p.AddLine("", "→ %s", health.RunDoctor)
+		}
 	}
 	// A stall is a period in which the process did not get to run. The VIP state machine and the failure detector count stalls separately.
 	p.AddLine("process", "%s, PID %d, started %s, %s, stalls: %d",
@@ -102,7 +106,8 @@ func (p *vipPage) printServices(s *vipclient.Services) {
 	if s == nil {
 		return
 	}
-	p.AddLine("services", "%d addresses, %d ports forwarded by the kernel; see 'headgate services'", s.Addresses, s.InKernel)
+	p.AddLine("services", "%d %s, %s forwarded by the kernel; see 'headgate services'",
+		s.Addresses, ifElse(s.Addresses == 1, "address", "addresses"), countOf(s.InKernel, "port"))
 	for _, h := range s.Copies.Hosts {
 		if h.InSync {
 			p.AddLine("", "%d connections are copied to %s", s.Copies.Flows, h.Host)

@@ -30,6 +30,7 @@ const minTokenLifetime = 10 * time.Minute
 type bootstrapFlags struct {
 	roles           roleFlags // the flags that select headgate's permissions, such as --secrets
 	adminKubeconfig string    // --kubeconfig
+	kubeContext     string
 	out             string
 	hosts           []string
 	server          string        // --api-server
@@ -42,7 +43,7 @@ func newBootstrap() *cobra.Command {
 	f := &bootstrapFlags{}
 	cmd := &cobra.Command{
 		Use:   "bootstrap",
-		Short: "Prepare a cluster for headgate, and write the kubeconfig for the edge hosts",
+		Short: "Prepare a cluster, and write the kubeconfig for the edge hosts",
 		Long: `bootstrap creates everything that headgate needs in a cluster: a ServiceAccount, its roles, the IngressClass, the
 EdgePolicy CRD and, if Gateway API is installed, the GatewayClass. Run it on any machine where kubectl works with
 administrator rights. With --out, it also creates a token and writes the kubeconfig for the edge hosts.
@@ -83,6 +84,7 @@ Exit codes:
 	f.roles.addTo(cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.adminKubeconfig, "kubeconfig", "", "`file` with an administrator's credentials (default: the one that kubectl uses)")
+	cli.AddContextFlag(cmd, &f.kubeContext)
 	flags.StringVar(&f.out, "out", "", "`file` to write the kubeconfig for the edge hosts to; with --hosts, a folder")
 	flags.StringSliceVar(&f.hosts, "hosts", nil, "`names` of the edge hosts that each get a token of their own")
 	flags.StringVar(&f.server, "api-server", "", "`URL` at which the edge hosts reach the API server (default: detected)")
@@ -107,7 +109,7 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 	if f.print {
 		return printPlan(cmd, plan)
 	}
-	adminConfig, err := clustersetup.AdminConfig(f.adminKubeconfig)
+	adminConfig, err := clustersetup.AdminConfig(f.adminKubeconfig, f.kubeContext)
 	if err != nil {
 		return cli.Failed(err)
 	}

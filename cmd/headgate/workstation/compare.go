@@ -27,6 +27,7 @@ import (
 )
 
 type compareFlags struct {
+	kubeContext            string
 	machine                Machine         // gives access to the daemon, if this command runs on an edge host
 	plan                   compare.Plan    // which requests to send
 	options                compare.Options // how to send them, and which differences to ignore
@@ -77,6 +78,7 @@ func newCompare(machine Machine) *cobra.Command {
 		RunE: f.run,
 	}
 	cli.AddConfigFlags(cmd, "kubeconfig", "manifests", "namespaces")
+	cli.AddContextFlagForNamedFile(cmd, &f.kubeContext)
 	flags := cmd.Flags()
 	flags.StringVar(&f.oldAddress, "old", "", "`address` of the gateway that serves today")
 	flags.StringVar(&f.newAddress, "new", "", "`address` of the gateway that is to replace it")
@@ -249,7 +251,7 @@ func (f *compareFlags) readObjects(cmd *cobra.Command, c config.Config, files []
 
 func (f *compareFlags) readFromCluster(ctx context.Context, c config.Config, add func(name string, content []byte)) error {
 	for _, kind := range []string{"Ingress", "HTTPRoute", "GRPCRoute", "Gateway", "ListenerSet"} {
-		err := clusterinput.ListManifests(ctx, c, cli.Version(), kind, add)
+		err := clusterinput.ListManifests(ctx, c, f.kubeContext, cli.Version(), kind, add)
 		// A missing permission for Gateway API is no error, because the Ingresses can still be compared.
 		if kind != "Ingress" && apierrors.IsForbidden(err) {
 			f.plan.Note("this kubeconfig may not list all objects of Gateway API, so routes may be missing")

@@ -12,7 +12,7 @@ import (
 func newKeysTopic() *cobra.Command {
 	help := `These are the keys of the configuration and their values. The key proxy.mode, for example, is "proxy: {mode: …}" in
 the file, HEADGATE_PROXY_MODE in the environment, and --set proxy.mode=… on the command line.
-/usr/share/doc/headgate/reference/configuration.md has their meanings and defaults.
+For meanings and defaults, name a key or a section, as in 'headgate help keys acme'.
 `
 	for _, k := range config.Keys() {
 		help += fmt.Sprintf("\n  %-43s  %s", k.Name, k.Values)

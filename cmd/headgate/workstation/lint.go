@@ -25,7 +25,7 @@ func newLint(machine Machine) *cobra.Command {
 	f := &lintFlags{machine: machine}
 	cmd := &cobra.Command{
 		Use:   "lint [FILE...]",
-		Short: "Check Ingresses, routes, Gateways and policies as the admission webhook would, without a cluster",
+		Short: "Check Ingresses, routes, Gateways and policies in files",
 		Long: `lint validates manifests as the admission webhook would, and prints each finding with its file and line. Use it in CI.
 It reads files and folders, or standard input if you pass none or -. A mistake that would make headgate reject
 requests or ignore part of an object is an error. Other findings are warnings, including references to a Service,
@@ -54,6 +54,7 @@ Exit codes:
 	cmd.Flags().BoolVar(&f.checks, "checks", false, "list the checks of each path, with the objects that ask for them")
 	cmd.Flags().BoolVar(&f.strict, "strict", false, "fail on warnings, too")
 	cmd.Flags().StringVarP(&f.format, "output", "o", string(cli.TextOutput), "`format` of the output: text, json or github")
+	cli.CompleteFlag(cmd, "output", "text", "json", "github")
 	return cmd
 }
 

@@ -176,7 +176,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 // fetching them go to onSecretError. All errors carry an exit code.
 func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, onSecretError func(error)) error {
 	// The reader calls the callback for each kind of object that it cannot read.
-	cluster, err := clusterinput.NewReader(f.kubeconfig, cli.Version(), func(_ framework.Kind, finding report.Finding) {
+	cluster, err := clusterinput.NewReader(f.kubeconfig, f.kubeContext, cli.Version(), func(_ framework.Kind, finding report.Finding) {
 		input.Findings = append(input.Findings, finding)
 	})
 	if err != nil {

@@ -22,6 +22,7 @@ import (
 // results and a report into a folder.
 type migrationFlags struct {
 	kubeconfig, namespace, out string
+	kubeContext                string
 	set, accept                []string
 	force                      bool
 	output                     cli.OutputFormat
@@ -35,6 +36,7 @@ type migrationFlags struct {
 func (f *migrationFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with the credentials of the cluster to read")
+	cli.AddContextFlagForNamedFile(cmd, &f.kubeContext)
 	flags.StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects in files that name none")
 	flags.StringArrayVar(&f.set, "set", nil,
 		"add a key to headgate.yaml as `key=value`, with lists separated by commas; may be given several times")

@@ -20,6 +20,7 @@ import (
 )
 
 type migrateIngressFlags struct {
+	kubeContext       string
 	machine           Machine
 	ingresses.Options        // the settings of the translation, such as Class, Gateway and GatewayClass
 	gateway           string // the text of --gateway, which run parses into Options.Gateway
@@ -47,6 +48,7 @@ Exit codes:
 		RunE: f.run,
 	}
 	cli.AddConfigFlags(cmd, "kubeconfig", "namespaces")
+	cli.AddContextFlagForNamedFile(cmd, &f.kubeContext)
 	cmd.Flags().StringVar(&f.Class,
 		"class", "", "translate only Ingresses of these `classes`, separated by commas; "+ingresses.NoClass+" stands for none")
 	cmd.Flags().StringVar(&f.gateway, "gateway", "default/headgate", "`namespace/name` of the Gateway")
@@ -87,7 +89,8 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 			return cli.UsageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
 		}
 		for _, kind := range []string{"Ingress", "Service"} {
-			if err := clusterinput.ListManifests(cmd.Context(), f.machine.WithActiveHome(cmd, c), cli.Version(), kind, add); err != nil {
+			err := clusterinput.ListManifests(cmd.Context(), f.machine.WithActiveHome(cmd, c), f.kubeContext, cli.Version(), kind, add)
+			if err != nil {
 				return cli.Failed(err)
 			}
 		}

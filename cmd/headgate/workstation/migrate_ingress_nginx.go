@@ -103,7 +103,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 
 // readCluster adds the objects of the cluster to the input. Its errors have an exit code.
 func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx.Input) error {
-	cluster, err := clusterinput.NewReader(f.kubeconfig, cli.Version(), input.AddUnreadable) // AddUnreadable records unreadable kinds.
+	cluster, err := clusterinput.NewReader(f.kubeconfig, f.kubeContext, cli.Version(), input.AddUnreadable)
 	if err != nil {
 		return clusterError(err)
 	}

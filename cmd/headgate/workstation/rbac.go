@@ -36,6 +36,7 @@ func (f *roleFlags) addTo(cmd *cobra.Command) {
 	flags.StringVar(&f.account, "service-account", "headgate-system/headgate",
 		"`namespace/name` to bind the roles to; the roles are named after it")
 	flags.StringVar(&f.secrets, "secrets", "", "`which` Secrets the hosts may read: all, or granted (only in the namespaces that you grant)")
+	cli.CompleteFlag(cmd, "secrets", "all", "granted")
 	flags.BoolVar(&f.noStatusPolicy, "no-status-policy", false,
 		"leave out the admission policy that limits writes to statuses, for Kubernetes before 1.30")
 	flags.BoolVar(&f.gatewayAPI, "gateway-api", false, "also allow reading Gateway API and writing its status")

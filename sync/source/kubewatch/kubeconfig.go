@@ -58,6 +58,9 @@ func loadKubeconfig(config Config) (loadedKubeconfig, error) {
 	if err != nil {
 		return result, fmt.Errorf("the kubeconfig %s cannot be read: %w", config.Kubeconfig, err)
 	}
+	if config.Context != "" {
+		parsed.CurrentContext = config.Context
+	}
 	if parsed.CurrentContext == "" {
 		return result, fmt.Errorf("the kubeconfig %s has no current-context: write the name of one of its contexts", config.Kubeconfig)
 	}

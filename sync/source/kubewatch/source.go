@@ -36,6 +36,8 @@ import (
 type Config struct {
 	// Kubeconfig is the path of the kubeconfig file. It and the certificate files it names are watched.
 	Kubeconfig string
+	// Context overrides the current context of the kubeconfig, unless it is empty.
+	Context string
 	// Namespaces limits the watches to these namespaces. Empty means all.
 	Namespaces []string
 	// Features selects the optional kinds that are read besides the required ones.

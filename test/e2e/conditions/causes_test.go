@@ -56,7 +56,7 @@ func worseThanPartner(fault served.Fault) func(*host) {
 }
 
 // neverClosed is a stub for the function that tells why a route fails closed. The empty result means that the route does not.
-func neverClosed(traffic.RouteKey) string { return "" }
+func neverClosed(traffic.RouteKey) (why, problemID string) { return "", "" }
 
 // status combines the facts as the daemon does. It first records a healthy state one second earlier, so that a drop in the number of
 // routes or endpoints counts as a sudden loss.

@@ -7,6 +7,7 @@ package conditions
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -107,6 +108,10 @@ func (e expectation) checkStatusCommand(t *testing.T, s admin.Status) {
 	mustContain(t, lines[0], strings.ToUpper(string(e.state)))
 	mustContain(t, lines[1], e.Message)
 	mustContain(t, lines[2], string(e.Code), string(e.Severity), e.Remedy)
+	isAboutAnotherHost := strings.HasSuffix(e.Remedy, "# on that host")
+	if strings.Contains(page.String(), "headgate status") && !isAboutAnotherHost {
+		t.Errorf("status advises itself:\n%s", &page)
+	}
 	fails := len(s.Degraded()) > 0 // `headgate status` exits with an error if this list of faults is not empty
 	wantFailure := e.effect != noFailure
 	if fails != wantFailure {
@@ -127,6 +132,9 @@ func (e expectation) checkDoctorCommand(t *testing.T, runtimeDir string) {
 		t.Fatalf("doctor reports %+v, want one line", got)
 	}
 	line := got[0]
+	if strings.Contains(line.Message+line.Fix, health.RunDoctor) {
+		t.Errorf("doctor advises itself: %+v", line)
+	}
 	if line.Verdict != want {
 		t.Errorf("doctor reports %+v, want the verdict %s", line, want)
 	}
@@ -143,13 +151,14 @@ func (e expectation) checkDashboardAndTop(t *testing.T, h *host) {
 	// Attention is the dashboard's list of warnings. `headgate top` prints the same overview as text.
 	want := overview.Attention{
 		Code: e.Code, Severity: e.Severity, Topic: string(e.Topic), Subject: e.Subject, Sentence: e.Message, Remedy: e.Remedy,
+		Cause: string(e.Code),
 	}
-	if len(dashboard.Attention) != 1 || dashboard.Attention[0] != want || dashboard.Hosts[0].State != e.state {
+	if !reflect.DeepEqual(dashboard.Attention, []overview.Attention{want}) || dashboard.Hosts[0].State != e.state {
 		t.Errorf("the dashboard gets %+v and the state %q", dashboard.Attention, dashboard.Hosts[0].State)
 	}
 	var page strings.Builder
 	product.Must(t, text.TopView{}.Top(&page, dashboard))
-	mustContain(t, page.String(), e.Message, e.Remedy, strings.ToUpper(string(e.state)))
+	mustContain(t, page.String(), e.Message, string(e.Code), string(e.Severity), e.Remedy, strings.ToUpper(string(e.state)))
 }
 
 func (e expectation) checkMetrics(t *testing.T, h *host) {

@@ -19,7 +19,7 @@ import (
 
 // supportsEarlyHints reports whether nginx is version 1.29 or newer. Older versions treat 103 Early Hints as the final response.
 func (s *site) supportsEarlyHints() bool {
-	return regexp.MustCompile(`nginx 1\.(29|[3-9]\d)\.`).MatchString(s.Output("status"))
+	return regexp.MustCompile(`nginx 1\.(29|[3-9]\d)\.`).MatchString(s.Output("status", "--verbose"))
 }
 
 func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {

@@ -206,7 +206,7 @@ func (g *Gateway) pollStatusUntil(
 		return err
 	})
 	if err != nil {
-		tb.Fatalf("not within %s: %s: %v\n%s", WaitTimeout, description, err, tail(g.Output("status")))
+		tb.Fatalf("not within %s: %s: %v\n%s", WaitTimeout, description, err, tail(g.Output("status", "--verbose")))
 	}
 	return s
 }

@@ -169,7 +169,7 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	h := newHost(t)
 	h.writeManifests(t, 5000)
 	h.runAndExpect(t, "status --wait=1ms", 2, "no headgate daemon answers")
-	h.runAndExpect(t, "status --wait 30s", 3, "--wait=30s") // The flag needs "=", and the error must show that.
+	h.runAndExpect(t, "status --wait 1ms", 2, "no headgate daemon answers")
 	// h.Do runs a function in the host's network namespace.
 	must(t, h.Do(func() error {
 		h.Gateway.Start()
@@ -191,8 +191,8 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	t.Log("--wait returns once the latest manifests are served, and a broken Ingress does not degrade the host")
 	for port := 5000; port < 5003; port++ {
 		h.writeManifests(t, port)
-		out := h.runAndExpect(t, "status "+longWaitFlag, 0, "^headgate +ok", `^vip +\S+, PID`, `^stream +\S+, PID`,
-			"Ingress default/web .*BackendNotFound")
+		out := h.runAndExpect(t, "status --verbose "+longWaitFlag, 0, "^headgate +ok", `^vip +\S+, PID`, `^stream +\S+, PID`,
+			`Ingress default/web .*\n +BackendNotFound`)
 		// The output names the applied revision of the configuration, and then the revision of each of the two nginx workers.
 		revision := regexp.MustCompile(`applied (\d+)`).FindStringSubmatch(out)[1]
 		if n := strings.Count(out, ": revision "+revision+","); n < 2 {

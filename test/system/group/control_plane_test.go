@@ -89,6 +89,21 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 		t.Errorf("nginx responds on the control plane's VIP: %v", response)
 	}
 
+	product.AwaitText(t, "6443/tcp  2/2", func() string { return edges[0].Output("services", "control-plane") })
+	product.AwaitText(t, "routed to control-plane", func() string { return edges[0].Output("explain", "tcp://"+vip+":6443") })
+	runNFT := func(commands string) {
+		for _, edge := range edges {
+			_, err := edge.Namespace.Shell("nft '" + commands + "'")
+			product.Must(t, err)
+		}
+	}
+	runNFT("add table inet own; add chain inet own fw { type filter hook forward priority 0; policy drop; }")
+	product.AwaitText(t, "the control plane's VIP "+vip, func() string {
+		client.Get(t.Context(), apiURL)
+		return edges[0].Output("status") + edges[1].Output("status")
+	})
+	runNFT("delete table inet own")
+
 	// Stop all of headgate's processes; StopProxy also stops the daemon. From here on, only the VIP process is started.
 	for _, edge := range edges {
 		edge.StopVIP()

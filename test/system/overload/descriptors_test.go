@@ -49,7 +49,7 @@ func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 	checkUndisturbed()
 	wantStatus := regexp.MustCompile(`file-descriptors \(fullest-worker\).*Service hung/hung`)
 	product.Until(t, "the status names the Service that holds the descriptors", func() bool {
-		return wantStatus.MatchString(gateway.Output("status"))
+		return wantStatus.MatchString(gateway.Output("status", "--verbose"))
 	})
 }
 

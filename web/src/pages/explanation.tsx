@@ -1,5 +1,5 @@
 import type { ExplainCertificate, ExplainExplanation, ExplainProfile } from "../api.gen";
-import { count, day, plural } from "../format";
+import { count, day, fullName, plural } from "../format";
 import { linkTo } from "../location";
 import { Badge, Card, Message, Notice, type Parent, type Tone } from "../parts/basics";
 import { Checks, Policies } from "../parts/checks";
@@ -15,7 +15,7 @@ function verdict(e: ExplainExplanation): string {
     case "answer":
       return `${e.status}: the gateway answers.`;
     default:
-      return `${e.status ?? "No answer"}: ${e.why}`;
+      return `${e.status ?? "No answer"}${e.cause ? ` ${e.cause}` : ""}: ${e.why}`;
   }
 }
 
@@ -84,10 +84,7 @@ export function Explanation({ explanation: e }: { explanation: ExplainExplanatio
           )}
           {e.stream && (
             <Step name="Source">
-              {e.stream.kind}{" "}
-              <a href={linkTo("services/tcp-udp", { q: `${e.stream.namespace}/${e.stream.name}` })}>
-                {e.stream.namespace}/{e.stream.name}
-              </a>
+              {e.stream.kind} <a href={linkTo("services/tcp-udp", { q: `${e.stream.namespace}/${e.stream.name}` })}>{fullName(e.stream)}</a>
             </Step>
           )}
           {e.certificate && <Handshake certificate={e.certificate} />}

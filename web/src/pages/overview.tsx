@@ -42,12 +42,13 @@ function Attention({ overview: { attention, moreAttention, host } }: { overview:
     <section class="card" aria-label="Attention">
       <ul class="list">
         {attention.slice(0, all ? undefined : fewItems).map((item) => (
-          <li key={`${item.code} ${item.subject} ${item.remedy}`}>
+          <li key={`${item.cause} ${item.subject} ${item.remedy}`}>
             <Badge tone={item.severity === "critical" ? "bad" : "warn"}>{item.severity}</Badge>
             <div>
               <p>
-                <Message text={item.sentence} />
+                <strong>{item.cause}</strong>: <Message text={item.sentence} />
               </p>
+              {item.effects && <p class="soft">Effect: {item.effects.join("; ")}</p>}
               <div class="row">
                 <Command text={item.remedy} />
                 {item.code === "DeletionHeld" && <Accept />}

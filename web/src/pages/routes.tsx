@@ -12,8 +12,7 @@ const anyHost = "(any host)";
 const figures = figureColumns((route: RoutesRoute) => route.traffic);
 
 function Name({ route }: { route: RoutesRoute }) {
-  const { host, type, path, listener, when, object, problems } = route;
-  const worst = problems?.find((p) => !p.warning) ?? problems?.[0];
+  const { host, type, path, listener, when, object, problems, cause, severity } = route;
   return (
     <>
       <a href={linkTo("routes/one", { host, class: route.class, type, path, listener, when, object: listener && object })}>
@@ -27,9 +26,9 @@ function Name({ route }: { route: RoutesRoute }) {
           {when && `${when}, `}on {listener}
         </p>
       )}
-      {worst && (
-        <p title={worst.message}>
-          <Badge tone={worst.warning ? "warn" : "bad"}>{worst.reason}</Badge>
+      {cause && (
+        <p title={problems?.find((p) => p.reason === cause)?.message}>
+          <Badge tone={severity === "critical" ? "bad" : "warn"}>{cause}</Badge>
         </p>
       )}
     </>
@@ -75,7 +74,7 @@ const columns: Column<RoutesRoute>[] = [
       </>
     ),
   },
-  { title: "Filters", cell: (route) => <Tags words={route.filters} /> },
+  { title: "Filters", cell: (route) => <Tags words={route.features} /> },
   { title: "Backends", cell: (route) => <Backends route={route} /> },
   ...figures,
 ];
@@ -150,7 +149,7 @@ export function Route({ params }: View) {
             </Fact>
             <Fact name="Policies">{route.policies && <Policies names={route.policies} />}</Fact>
             <Fact name="Checks">{checks && <Checks checks={checks} />}</Fact>
-            <Fact name="Filters">{route.filters && <Tags words={route.filters} />}</Fact>
+            <Fact name="Filters">{route.features && <Tags words={route.features} />}</Fact>
             <Fact name="Backends">
               <Backends route={route} />
             </Fact>

@@ -1,6 +1,6 @@
 import { useLive } from "../api";
 import type { ServicesPool, ServicesService, ServicesTraffic } from "../api.gen";
-import { bytes, count, none } from "../format";
+import { bytes, count, fullName, none } from "../format";
 import { linkTo } from "../location";
 import { Badge, Card, Failure, Heading, Notice, Tags, type Tone } from "../parts/basics";
 import { type Column, counted, PagedTable, pageOf, Search, Table, type View } from "../parts/table";
@@ -19,10 +19,7 @@ const columns: Column<ServicesService>[] = [
     title: "Source",
     cell: (s) => (
       <>
-        <span class="soft">{s.kind}</span>{" "}
-        <span class="whole">
-          {s.namespace}/{s.name}
-        </span>
+        <span class="soft">{s.kind}</span> <span class="whole">{fullName(s)}</span>
       </>
     ),
   },

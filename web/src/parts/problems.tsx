@@ -2,7 +2,7 @@ import type { AdminProblem } from "../api.gen";
 import { Badge, Card, Message } from "./basics";
 
 export function Level({ problem }: { problem: AdminProblem }) {
-  return problem.warning ? <Badge tone="warn">warning</Badge> : <Badge tone="bad">error</Badge>;
+  return problem.warning ? <Badge tone="warn">warning</Badge> : <Badge tone="bad">critical</Badge>;
 }
 
 /** Whether the message begins with the name of its field, as problem.Names in Go. */
@@ -21,7 +21,7 @@ export function Problem({ problem: p }: { problem: AdminProblem }) {
         {p.field && !namesField(p) && <code>{p.field}</code>} <span class="soft">{p.origin}</span>
       </p>
       <p>
-        <Message text={p.message} />
+        {p.reason}: <Message text={p.message} />
       </p>
     </div>
   );

@@ -26,6 +26,5 @@ func (p *Page) AddLine(label, format string, args ...any) {
 
 // Print writes all lines to w.
 func (p *Page) Print(w io.Writer) error {
-	_, err := io.WriteString(w, p.Text.String())
-	return err
+	return Print(w, p.Text.String(), p.LabelWidth+1)
 }

@@ -1,0 +1,53 @@
+package host
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/headgate/cli"
+	"headgate/cmd/headgate/text"
+	"headgate/ops/routes"
+)
+
+func newRoutes() *cobra.Command {
+	output := cli.TextOutput
+	return withCallFlags(&cobra.Command{
+		Use:   "routes [HOSTNAME]",
+		Short: "List the hostnames and paths that are served",
+		Long: `routes lists the paths of all Ingresses, HTTPRoutes and GRPCRoutes, with their backends. STATE names the most serious fault
+of a route. It covers only the requests that have failed on this host.
+
+With a hostname, routes lists the paths of that name, of matching wildcards, and of rules for any host (*). It also prints the
+problems of their objects. 'headgate explain URL' shows which path gets a request.
+
+Exit codes:
+  0  success, even if a route has a fault
+  1  no route serves the hostname
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate routes
+  headgate routes shop.example.com
+  headgate routes -o json | jq '.items[] | select(.severity == "critical")'`,
+		SuggestFor:        []string{"ingress", "ingresses", "httproutes"},
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cli.CompleteArgs(hostnames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return printList(cmd, output, "/routes", text.Routes)
+			}
+			list, err := fetchList[routes.Route](cmd, "/routes")
+			if err != nil {
+				return err
+			}
+			list.Items = slices.DeleteFunc(list.Items, func(r routes.Route) bool { return !r.MatchesHost(args[0]) })
+			list.Total = len(list.Items)
+			if list.Total == 0 {
+				return cli.Failed(fmt.Errorf("no route serves the hostname %q; 'headgate status' names the objects that are not served", args[0]))
+			}
+			return cli.PrintAs(cmd.OutOrStdout(), output, list, func(w io.Writer) error { return text.RoutesWithProblems(w, list.Items) })
+		},
+	}, &output)
+}

@@ -1,0 +1,76 @@
+package terminal
+
+import (
+	"io"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+)
+
+// Screen is a writer that a person reads. Print wraps and colours text only for such a writer.
+type Screen struct {
+	io.Writer
+	Width int // in columns; 0 turns wrapping off
+	Color bool
+}
+
+// minTextWidth is the number of columns below which an indent makes text harder to read than the terminal's own line breaks.
+const minTextWidth = 20
+
+// Print writes lines whose first indent columns hold labels. Wrapped text continues to the right of the labels.
+func Print(w io.Writer, text string, indent int) error {
+	if screen, is := w.(Screen); is && screen.Width >= indent+minTextWidth {
+		text = wrap(text, indent, screen.Width)
+	}
+	return PrintUnwrapped(w, text)
+}
+
+// PrintUnwrapped is Print for tables, whose rows must stay whole.
+func PrintUnwrapped(w io.Writer, text string) error {
+	if screen, is := w.(Screen); is && screen.Color {
+		text = colorStates(text)
+	}
+	_, err := io.WriteString(w, text)
+	return err
+}
+
+func wrap(text string, indent, width int) string {
+	// A command counts as one word, because a pasted line break would run half of it. Commands are quoted, or follow an arrow.
+	word := regexp.MustCompile(" *(?:(?:→|->) .*|kubectl [^;]*|`[^`]*`\\S*|'[^']*'\\S*|\\S+)")
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		runes := []rune(strings.TrimSuffix(line, "\n"))
+		if len(runes) <= width {
+			b.WriteString(line)
+			continue
+		}
+		body := string(runes[indent:])
+		margin := indent + len(body) - len(strings.TrimPrefix(strings.TrimLeft(body, " "), "- "))
+		b.WriteString(string(runes[:indent]))
+		column := indent
+		for _, next := range word.FindAllString(body, -1) {
+			if column > margin && column+utf8.RuneCountInString(next) > width {
+				b.WriteString("\n" + strings.Repeat(" ", margin))
+				column, next = margin, strings.TrimLeft(next, " ")
+			}
+			b.WriteString(next)
+			column += utf8.RuneCountInString(next)
+		}
+		b.WriteByte('\n')
+	}
+	return b.String()
+}
+
+// colorStates colours a state word in lower case only where the layout sets it apart, since it may also occur in a name or a sentence.
+func colorStates(text string) string {
+	const red, green, yellow, reset = "\x1b[31m", "\x1b[32m", "\x1b[33m", "\x1b[0m"
+	for _, states := range []struct{ color, lower, upper string }{
+		{red, "critical", `DEGRADED|FAIL(?:ED|ING)?|ERROR|DOWN|UNHEALTHY|NOT SYNCED|NOT READY|DOES NOT ANSWER|^[45]\d\d`},
+		{yellow, "warning|warn", "NEEDS ATTENTION|DRAINED|LOW"},
+		{green, "ok", "^BACKEND"},
+	} {
+		text = regexp.MustCompile(`(?m)(^|  |\()(`+states.lower+`)($|[ )])`).ReplaceAllString(text, "${1}"+states.color+"${2}"+reset+"${3}")
+		text = regexp.MustCompile(`(?m)\b(?:`+states.upper+`)\b`).ReplaceAllString(text, states.color+"${0}"+reset)
+	}
+	return text
+}

@@ -1,0 +1,179 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/api/admin"
+	"headgate/gateway/claim"
+	"headgate/gateway/failure"
+	"headgate/gateway/problem"
+	"headgate/internal/health"
+	"headgate/internal/shell"
+)
+
+// Causes returns one item for each thing to fix among the conditions, and the certificates and problems of status. Conditions that degrade
+// the host come first, and then the other critical items.
+func Causes(status admin.Status, conditions health.List) []Attention {
+	problems := make([]Attention, len(status.Problems))
+	itemOfProblem := map[string]*Attention{}
+	for i, p := range status.Problems {
+		problems[i] = describeProblem(p, status)
+		itemOfProblem[p.ID()] = &problems[i]
+	}
+	conditions = conditions.Sorted()
+	items := make([]Attention, len(conditions))
+	for i, c := range conditions {
+		items[i] = Attention{
+			Severity: c.Severity, Topic: string(c.Topic), Subject: c.Subject, Code: c.Code, Cause: cmp.Or(c.FailureReason, string(c.Code)),
+			Sentence: admin.OneLine(c.Message), Remedy: admin.OneLine(c.Remedy),
+		}
+	}
+	isEffect := make([]bool, len(conditions))
+	for i, c := range conditions {
+		cause := itemOfProblem[c.ProblemID]
+		if at := indexOfCause(c, conditions, status.Counts); at >= 0 && at != i {
+			cause = &items[at]
+		}
+		if cause != nil {
+			isEffect[i] = true
+			cause.Effects = append(cause.Effects, describeEffect(c))
+		}
+	}
+	var degrading, others []Attention
+	for i, c := range conditions {
+		switch {
+		case isEffect[i]:
+		case c.Degrades:
+			degrading = append(degrading, items[i])
+		default:
+			others = append(others, items[i])
+		}
+	}
+	others = slices.Concat(others, expiringCertificates(status), problems)
+	slices.SortStableFunc(others, criticalFirst)
+	return append(degrading, others...)
+}
+
+// criticalFirst relies on "critical" sorting before "warning".
+func criticalFirst(a, b Attention) int { return cmp.Compare(a.Severity, b.Severity) }
+
+// indexOfCause returns the condition whose fix also ends c, which may be c itself, or -1. The rules must form no chain, because the effects
+// of an effect would be lost.
+func indexOfCause(c health.Condition, all health.List, served admin.Counts) int {
+	firstWith := func(codes ...health.Code) int {
+		return slices.IndexFunc(all, func(other health.Condition) bool { return slices.Contains(codes, other.Code) })
+	}
+	switch {
+	case c.Code == health.ServingLastKnownGood || c.Code == health.StateTooOld:
+		return firstWith(health.SourceNotSynced, health.SourceUnreadable, health.SourceFailing)
+	case c.Code == health.VIPProxyNotReady || c.Code == health.StateIncomplete:
+		return firstWith(health.ProxyUnreachable)
+	case c.Code == health.NoStandby:
+		return firstWith(health.MemberDown)
+	case c.Code == health.HostGivesWay:
+		return slices.IndexFunc(all, func(other health.Condition) bool { return other.GradeFact != "" })
+	case c.Code == health.NoEndpoints && served.Upstreams == 1:
+		return slices.IndexFunc(all, func(other health.Condition) bool { return other.FailureReason == string(failure.NoEndpoints) })
+	case c.Code == health.RouteFailing && failure.Describe(failure.Reason(c.FailureReason)).AboutBackend:
+		// The remedy names the Service, so this finds the first route to the same Service.
+		return slices.IndexFunc(all, func(other health.Condition) bool {
+			return other.FailureReason == c.FailureReason && other.Remedy == c.Remedy
+		})
+	}
+	return -1
+}
+
+func describeEffect(c health.Condition) string {
+	switch {
+	case c.Code != health.RouteFailing:
+		return admin.OneLine(c.Message)
+	case c.ProblemID == "":
+		return admin.OneLine("requests for " + cmp.Or(c.Subject, "any host") + " are failing too")
+	}
+	return admin.OneLine("requests for " + cmp.Or(c.Subject, "any host") + " are failing")
+}
+
+func expiringCertificates(status admin.Status) (items []Attention) {
+	expiring := slices.DeleteFunc(slices.Clone(status.Certificates), func(cert admin.Certificate) bool {
+		isFromSecret := strings.Contains(cert.ID, "/") // The ID of the generated default certificate has no namespace.
+		return !isFromSecret || cert.NotAfter.IsZero() || !cert.ExpiresSoon(status.Time)
+	})
+	slices.SortStableFunc(expiring, func(x, y admin.Certificate) int { return x.NotAfter.Compare(y.NotAfter) })
+	for _, cert := range expiring {
+		item := Attention{
+			Severity: Warning, Topic: "certificate", Subject: cert.ID, Cause: "CertificateExpiring", Remedy: howToRenew(cert.ID, status.Source),
+		}
+		verb := "expires"
+		if cert.NotAfter.Before(status.Time) {
+			if slices.ContainsFunc(status.Problems, func(p admin.Problem) bool { return mayReportExpiryOf(p, cert) }) {
+				continue
+			}
+			item.Severity, item.Cause, verb = Critical, string(problem.CertificateExpired), "expired"
+		}
+		date := cert.NotAfter.UTC().Format("2006-01-02 15:04 UTC")
+		item.Sentence = admin.OneLine(fmt.Sprintf("the certificate %s %s on %s", cert.ID, verb, date))
+		items = append(items, item)
+	}
+	return items
+}
+
+func isExpiry(p admin.Problem) bool { return p.Reason == string(problem.CertificateExpired) }
+
+// mayReportExpiryOf compares only namespaces, because a problem names its Secret in no field but the message.
+func mayReportExpiryOf(p admin.Problem, cert admin.Certificate) bool {
+	namespace, _, _ := strings.Cut(cert.ID, "/")
+	return isExpiry(p) && (namespace == p.Namespace || namespace == claim.IssuedNamespace)
+}
+
+func howToRenew(secret string, source admin.Source) string {
+	namespace, name, _ := strings.Cut(admin.OneLine(secret), "/")
+	switch {
+	case namespace == claim.IssuedNamespace:
+		return "headgate certificates" // It shows why ACME has not renewed the certificate.
+	case source.Kind == "cluster":
+		return fmt.Sprintf("kubectl -n %s create secret tls %s --cert=tls.crt --key=tls.key --dry-run=client -o yaml | kubectl apply -f -",
+			shell.Quote(namespace), shell.Quote(name))
+	}
+	return `printf '  tls.crt: %s\n  tls.key: %s\n' "$(base64 -w0 tls.crt)" "$(base64 -w0 tls.key)"  # put these under data of the Secret`
+}
+
+func describeProblem(p admin.Problem, status admin.Status) Attention {
+	place := p.Place()
+	if p.Origin != "" { // The remedy has the field.
+		place = p.Object()
+	}
+	return Attention{
+		Severity: p.Severity(), Topic: "route", Subject: strings.TrimPrefix(p.Namespace+"/"+p.Name, "/"), Cause: p.Reason,
+		Sentence: admin.OneLine(place+": ") + admin.OneLine(p.Message), Remedy: admin.OneLine(howToFix(p, status)),
+	}
+}
+
+// howToFix returns the position in the manifest file, or a command.
+func howToFix(p admin.Problem, status admin.Status) string {
+	switch {
+	case isExpiry(p):
+		expired := slices.DeleteFunc(slices.Clone(status.Certificates), func(cert admin.Certificate) bool {
+			return !cert.NotAfter.Before(status.Time) || !mayReportExpiryOf(p, cert)
+		})
+		if len(expired) == 1 {
+			return howToRenew(expired[0].ID, status.Source)
+		}
+		return "headgate certificates"
+	case p.Origin != "":
+		return strings.TrimSuffix(p.Origin+": "+p.Field, ": ")
+	case p.Name == "":
+		return health.RunDoctor
+	}
+	command := "kubectl edit "
+	if p.Field == "" { // The fix may lie outside the object, as with a NetworkPolicy that blocks a Service.
+		command = "kubectl describe "
+	}
+	command += shell.Quote(strings.ToLower(p.Kind) + "/" + p.Name)
+	if p.Namespace != "" {
+		command += " -n " + shell.Quote(p.Namespace)
+	}
+	return command
+}

@@ -1,0 +1,92 @@
+package routes
+
+import (
+	"slices"
+	"strings"
+
+	"headgate/api/admin"
+	"headgate/gateway/failure"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/internal/health"
+	"headgate/ops/symptoms"
+	"headgate/sync/assemble"
+	"headgate/sync/telemetry/traffic"
+)
+
+// WithFailures returns a table that also knows why requests fail. failures must be sorted by failure.Rank.
+func (t Table) WithFailures(failures []failure.Summary) Table {
+	t.faults = map[traffic.RouteKey]failure.Reason{}
+	for _, summary := range slices.Backward(failures) {
+		// Paths share their statistics, so only the model knows which of them is closed.
+		if summary.Class == failure.Fault && summary.Share() >= symptoms.MinErrorShare && summary.Reason != failure.RouteClosed {
+			t.faults[traffic.RouteOf(summary)] = summary.Reason
+		}
+	}
+	return t
+}
+
+func trafficKey(host *model.Host, route *model.Route) traffic.RouteKey {
+	return traffic.ParseLabel(string(traffic.AppendLabel(nil, host.Name, route.Source)))
+}
+
+func (t Table) faultOf(host *model.Host, route *model.Route) failure.Reason {
+	if len(t.faults) == 0 { // A search of a healthy site then allocates no keys.
+		return ""
+	}
+	return t.faults[trafficKey(host, route)]
+}
+
+// worstCause prefers what makes requests fail to the problems, which may be harmless.
+func (t Table) worstCause(hit Hit, problems []admin.Problem) (string, health.Severity) {
+	for _, route := range hit.variants {
+		if p, found := ClosingProblem(t.Problems, route); found {
+			return p.Reason, p.Severity()
+		}
+		reason := t.faultOf(hit.host, route)
+		if route.Unavailable != "" {
+			reason = failure.RouteClosed
+		} else if t.unavailableReason(route) != "" {
+			reason = failure.NoEndpoints
+		}
+		if reason != "" {
+			return string(reason), health.Critical
+		}
+	}
+	if len(problems) == 0 {
+		return "", ""
+	}
+	worst := problems[max(0, slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning }))]
+	return worst.Reason, worst.Severity()
+}
+
+// ClosingProblem returns the problem of the route's object that makes the route unavailable. If problems with different reasons could each
+// be the one, it finds none, since a guess would hide a fault behind an unrelated one.
+func ClosingProblem(sorted []problem.Problem, route *model.Route) (_ admin.Problem, found bool) {
+	if route.Unavailable == "" {
+		return admin.Problem{}, false
+	}
+	object := problem.Object{Kind: route.Source.Kind, Namespace: route.Source.Namespace, Name: route.Source.Name}
+	serviceNamespace, service := route.Source.ServiceName()
+	start, _ := slices.BinarySearchFunc(sorted, problem.Problem{Object: object}, problem.Compare)
+	var suspects []admin.Problem
+	for _, p := range sorted[start:] {
+		if p.Object.Kind != object.Kind || p.Object.Namespace != object.Namespace || p.Object.Name != object.Name {
+			break
+		}
+		described := assemble.Problem(p)
+		failsRequests := p.Effect == problem.NoBackend || p.Effect == problem.Refused
+		lacksBackend := p.Missing.Kind == "Service" && strings.HasPrefix(p.Field, "spec.") && service != ""
+		switch {
+		case p.Warning || !failsRequests || concernsOtherPath(described, route):
+		case !lacksBackend:
+			suspects = append(suspects, described)
+		case p.Missing.Key.Namespace == serviceNamespace && p.Missing.Key.Name == service:
+			return described, true
+		}
+	}
+	if len(suspects) == 0 || slices.ContainsFunc(suspects, func(p admin.Problem) bool { return p.Reason != suspects[0].Reason }) {
+		return admin.Problem{}, false
+	}
+	return suspects[0], true
+}
