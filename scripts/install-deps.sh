@@ -36,6 +36,7 @@ gate_packages=("${proxy_packages[@]}" iptables ansible-core openssh-client syste
 full_packages=(
   wrk valgrind haproxy chromium fonts-liberation prometheus docker-registry skopeo
   ipvsadm knot bind9-dnsutils frr bird2 openbgpd keepalived rsyslog ansible-lint lintian
+  mariadb-server-core mariadb-client-core
 )
 kernel_packages=(qemu-system-x86)
 bench_packages=(util-linux wrk valgrind haproxy libnginx-mod-stream keepalived nftables iptables ipvsadm frr bird2 mmdebstrap debian-archive-keyring)

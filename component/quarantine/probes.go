@@ -6,6 +6,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/gateway/reach"
+	"headgate/internal/retry"
+	"headgate/sync/backend/hostnet"
 	"headgate/sync/backend/nodeprobe"
 )
 
@@ -33,37 +36,67 @@ func (g *Guard) probeWhileUnconfirmed(ctx context.Context) error {
 			return nil
 		case <-g.probeNeeded:
 		}
-		// currentView returns the upstreams that the proxy serves, and probeTargets picks their endpoints in the given clusters.
-		g.probeAll(ctx, g.currentView().probeTargets(g.unconfirmedClusters()))
-		select {
-		case <-ctx.Done():
-		case <-time.After(probePause):
+		began := time.Now()
+		silent := g.probeAll(ctx, g.currentView().probeTargets(g.unconfirmedClusters()))
+		if len(silent) > 0 && anyResponds(ctx, g.witnesses(ctx)) {
+			g.noteSilence(silent)
+			silent = nil
+		}
+		retry.Sleep(ctx, probePause)
+		// A router that drops probes still answers the ARP or NDP requests that they cause, though only about twice a minute.
+		if len(silent) > 0 && hostnet.RouterConfirmedSince(began) {
+			g.noteSilence(silent)
+			continue
+		}
+		for _, e := range silent {
+			g.note(e, (*tracker).noteIsolation)
 		}
 	}
 }
 
-func (g *Guard) probeAll(ctx context.Context, targets []Endpoint) {
+func (g *Guard) note(e Endpoint, result func(*tracker, time.Time, Endpoint)) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	result(g.tracker, time.Now(), e)
+}
+
+// noteSilence is for endpoints that were silent while a witness responded. That witness may be on another interface than the endpoint.
+func (g *Guard) noteSilence(silent []Endpoint) {
+	for _, e := range silent {
+		if hostnet.HasLinkTo(e.Address.Addr()) {
+			g.note(e, (*tracker).noteFailure)
+		} else {
+			g.note(e, (*tracker).noteIsolation)
+		}
+	}
+}
+
+// probeAll records the endpoints that accept or refuse a connection, and returns those that do neither.
+func (g *Guard) probeAll(ctx context.Context, targets []Endpoint) (silent []Endpoint) {
 	var probes errgroup.Group
 	probes.SetLimit(maxParallelProbes)
-	defer func() { _ = probes.Wait() }() // no probe returns an error
 	spacing := time.NewTicker(probeSpacing)
 	defer spacing.Stop()
 	for _, e := range targets {
-		select {
-		case <-ctx.Done():
-			return
-		case <-spacing.C:
+		if ctx.Err() != nil {
+			break
 		}
+		<-spacing.C
 		probes.Go(func() error {
-			accepted, conclusive := nodeprobe.Accepts(ctx, e.Address, probeTimeout)
+			outcome, conclusive := nodeprobe.Probe(ctx, e.Address, probeTimeout)
 			g.mu.Lock()
 			defer g.mu.Unlock()
-			if accepted {
+			switch {
+			case outcome == reach.ProbeConnected:
 				g.tracker.noteConnected(time.Now(), e)
-			} else if conclusive { // an inconclusive probe says nothing about the endpoint
+			case outcome == reach.ProbeReset:
 				g.tracker.noteFailure(time.Now(), e)
+			case conclusive:
+				silent = append(silent, e)
 			}
 			return nil
 		})
 	}
+	_ = probes.Wait() // no probe returns an error
+	return silent
 }

@@ -1,9 +1,7 @@
 package quarantine
 
 import (
-	"cmp"
 	"iter"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -27,7 +25,7 @@ type servedView struct {
 	upstreams []*model.Upstream
 	// backends lists all pods of each upstream, including unreachable pods. It is empty before the first build.
 	backends []*reach.Backend
-	objects  *snapshot.Snapshot // the Kubernetes objects, for looking up Services and Nodes
+	objects  *snapshot.Snapshot // the Kubernetes objects, for looking up Services
 	// homeCluster is the name of the cluster that defines the routes. In an Endpoint, that cluster is written as "".
 	homeCluster string
 	// fromStoredState is set if the upstreams were saved before the daemon's start. Their Services may then be missing from objects.
@@ -95,12 +93,14 @@ func (v servedView) endpoints() iter.Seq2[*model.Upstream, Endpoint] {
 	}
 }
 
-// probeTargets returns the endpoints to probe in the unconfirmed clusters. UDP ports cannot be probed.
+// probeTargets returns the endpoints to probe in the unconfirmed clusters. UDP ports cannot be probed. NodePorts are left out, because
+// their silence only shows that a node is rebooting.
 func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint {
-	targets := v.possiblePeers()
+	targets := v.allPods()
+	isNodePort := v.nodePortFilter()
 	for u, e := range v.endpoints() {
 		isUDP := strings.Contains(string(u.ID), "#udp") // The ID of a UDP upstream has this mark after its port.
-		if !isUDP && !v.mayBeExternalName(u) {
+		if !isUDP && !isNodePort(e) && !v.mayBeExternalName(u) {
 			targets = append(targets, e)
 		}
 	}
@@ -112,30 +112,26 @@ func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint
 	return slices.Compact(targets)
 }
 
-// possiblePeers lists all pods, and the NodePorts on their nodes. The current peers are not enough: the pods of a node that is down
-// are in no upstream, but would be used again as soon as anything responds at their addresses.
-func (v servedView) possiblePeers() (list []Endpoint) {
-	// Index the node IPs by node name. The name of a node outside the home cluster gets its cluster's name as a prefix.
-	nodeIPs := map[string][]netip.Addr{}
-	for _, node := range v.objects.Nodes {
-		nodeIPs[node.Name] = node.InternalIPs
+// nodePortFilter goes by the port alone. Stored upstreams do not name their NodePorts, so Kubernetes' default range stands in for them.
+func (v servedView) nodePortFilter() func(Endpoint) bool {
+	if v.fromStoredState {
+		const firstNodePort, lastNodePort = 30000, 32767
+		return func(e Endpoint) bool { return e.Address.Port() >= firstNodePort && e.Address.Port() <= lastNodePort }
 	}
-	for _, cluster := range v.objects.Clusters {
-		for _, node := range cmp.Or(cluster.Objects, v.objects).Nodes { // The home cluster has no Objects, because its nodes are in v.objects.
-			nodeIPs[snapshot.QualifiedNode(cluster.Qualifier(), node.Name)] = node.InternalIPs
-		}
+	nodePorts := map[uint16]bool{}
+	for _, backend := range v.backends {
+		nodePorts[backend.NodePort] = true
 	}
+	return func(e Endpoint) bool { return nodePorts[e.Address.Port()] }
+}
+
+// allPods includes the pods of nodes that are down. They are in no upstream, but would be used again as soon as anything responds at
+// their addresses.
+func (v servedView) allPods() (list []Endpoint) {
 	for _, backend := range v.backends {
 		for _, pod := range backend.Endpoints {
-			if backend.UDP || pod.Node == "" {
-				continue
-			}
-			list = append(list, Endpoint{backend.Cluster, pod.Address})
-			for _, ip := range nodeIPs[pod.Node] {
-				isSameIPFamily := ip.Is4() == pod.Address.Addr().Is4()
-				if backend.NodePort != 0 && isSameIPFamily {
-					list = append(list, Endpoint{backend.Cluster, netip.AddrPortFrom(ip, backend.NodePort)})
-				}
+			if !backend.UDP && pod.Node != "" {
+				list = append(list, Endpoint{backend.Cluster, pod.Address})
 			}
 		}
 	}

@@ -22,7 +22,7 @@ const (
 	minFailures = 2
 )
 
-// Endpoint is the address of a pod or a NodePort. Cluster is "" for the main (home) cluster.
+// Endpoint is the address of a pod. Cluster is "" for the main (home) cluster.
 type Endpoint struct {
 	Cluster string         `json:"cluster,omitempty"`
 	Address netip.AddrPort `json:"address"`
@@ -43,7 +43,9 @@ type clusterState struct {
 // history is what the probes of one endpoint have shown.
 type history struct {
 	lastConnected       time.Time
+	lastFailed          time.Time
 	consecutiveFailures int
+	isolated            bool // this host had no network during the last probe
 	// releasedByAdmin exempts the endpoint from quarantine until its next successful probe. An administrator sets it with `headgate accept`.
 	releasedByAdmin bool
 }
@@ -78,6 +80,18 @@ func (t *tracker) noteFailure(now time.Time, e Endpoint) {
 	h := t.histories[e]
 	h.lastConnected = cmp.Or(h.lastConnected, now) // without any success, count from the first failure
 	h.consecutiveFailures++
+	h.lastFailed, h.isolated = now, false
+	t.histories[e] = h
+}
+
+// noteIsolation records a probe that was lost while this host's own network did not work. Such a time counts as downtime only if the
+// endpoint has failed both before and after it.
+func (t *tracker) noteIsolation(_ time.Time, e Endpoint) {
+	h := t.histories[e]
+	h.isolated = true
+	if h.consecutiveFailures == 0 {
+		h.lastConnected = time.Time{}
+	}
 	t.histories[e] = h
 }
 
@@ -86,7 +100,11 @@ func (t *tracker) quarantineIfDownTooLong(now time.Time, e Endpoint) {
 	if !t.maybeRebuilt[e.Cluster] || h.releasedByAdmin {
 		return
 	}
-	if h.consecutiveFailures >= minFailures && now.Sub(h.lastConnected) >= maxDowntime {
+	downUntil := now
+	if h.isolated {
+		downUntil = h.lastFailed
+	}
+	if h.consecutiveFailures >= minFailures && downUntil.Sub(h.lastConnected) >= maxDowntime {
 		t.quarantined[e] = true
 	}
 }

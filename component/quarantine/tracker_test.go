@@ -2,11 +2,13 @@ package quarantine
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/lossguard"
 )
@@ -30,7 +32,8 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 		"withheld":   {"": {ownersByAddress: listsPod, listingWithheld: true}}, // the listing is distrusted and not used at all
 		"listed":     nil,                                                      // the cluster is read and served normally
 	}
-	// "up" and "down" are probe results, ten seconds apart. "accept" is the command `headgate accept`. The other words are the states above.
+	// "up", "down" and "cut" are probe results, ten seconds apart; with "cut", this host has no network.
+	// "accept" is the command `headgate accept`. The other words are the states above.
 	for story, want := range map[string]bool{
 		"newCA up down down down":                               true,
 		"newCA up down down down up up":                         true, // whatever responds now may be another pod
@@ -40,6 +43,11 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 		"newCA up down down down held":                          true,
 		"newCA up down down down withheld":                      true,
 		"newCA up down down down accept up down down down":      true, // accept protects the pod only until its next "up"
+		"newCA up down cut cut down":                            true,
+		"outage up down down down cut newCA":                    true,
+		"newCA up cut cut cut cut up":                           false,
+		"newCA up cut cut cut cut down down up":                 false, // The switch brings up the router's port before the nodes' ports.
+		"newCA up down down cut cut cut up":                     false,
 		"newCA up up up up":                                     false,
 		"newCA up down up down down":                            false, // never down for 30 s in a row
 		"outage up down down down down":                         false,
@@ -60,6 +68,9 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 			case "down":
 				now = now.Add(10 * time.Second)
 				tracker.noteFailure(now, pod)
+			case "cut":
+				now = now.Add(10 * time.Second)
+				tracker.noteIsolation(now, pod)
 			case "accept":
 				tracker.releaseAll()
 			default:
@@ -110,5 +121,21 @@ func TestOnlyThePodOfAHandWrittenSliceCountsAsReassigned(t *testing.T) {
 	// A stored upstream with Outside may also belong to an ExternalName Service, whose addresses must not be probed.
 	if got := view.probeTargets(clusters); len(got) != 0 {
 		t.Errorf("%v are probed, although they may belong to an external name", got)
+	}
+}
+
+func TestNodePortsAreNotProbed(t *testing.T) {
+	pod, nodePort := netip.MustParseAddrPort("10.244.1.2:80"), netip.MustParseAddrPort("192.0.2.11:30080")
+	upstreams := []*model.Upstream{{ID: "shop/web/80", Peers: []model.Peer{{Address: pod}, {Address: nodePort}}}}
+	backend := &reach.Backend{
+		BackendSettings: reach.BackendSettings{NodePort: nodePort.Port()}, Endpoints: []reach.Endpoint{{Address: pod, Node: "n1"}},
+	}
+	for name, view := range map[string]servedView{
+		"built":  {upstreams: upstreams, backends: []*reach.Backend{backend}},
+		"stored": {upstreams: upstreams, fromStoredState: true},
+	} {
+		if got := view.probeTargets(map[string]clusterState{"": {}}); !slices.Equal(got, []Endpoint{{Address: pod}}) {
+			t.Errorf("%s: %v are probed, want only the pod", name, got)
+		}
 	}
 }

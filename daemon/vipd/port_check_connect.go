@@ -14,6 +14,7 @@ import (
 
 	"headgate/api/vipclient"
 	"headgate/gateway/forward"
+	"headgate/internal/tcpprobe"
 )
 
 // These outcomes explain why a host could not test a port for "headgate doctor". In the texts, "it" is that host. Hosts that run
@@ -118,7 +119,7 @@ func anyContains(networks []netip.Prefix, a netip.Addr) bool {
 
 // dial opens a TCP connection and classifies the result.
 func dial(ctx context.Context, to netip.AddrPort) vipclient.Outcome {
-	dialer := net.Dialer{Timeout: connectTimeout}
+	dialer := net.Dialer{Timeout: connectTimeout, Control: tcpprobe.Hide}
 	conn, err := dialer.DialContext(ctx, "tcp", to.String())
 	var timeout net.Error
 	switch {

@@ -18,6 +18,7 @@ import (
 	"headgate/api/vipclient"
 	"headgate/group/gossip"
 	"headgate/internal/shell"
+	"headgate/internal/tcpprobe"
 )
 
 // peer is another edge host from the setting gossip.members. The hosts share virtual IP addresses (VIPs), and their VIP processes find each
@@ -294,7 +295,7 @@ const reachTimeout = 2 * time.Second
 
 // connectTo tests whether a TCP connection can be opened.
 func connectTo(ctx context.Context, to netip.AddrPort) error {
-	dialer := net.Dialer{Timeout: reachTimeout}
+	dialer := net.Dialer{Timeout: reachTimeout, Control: tcpprobe.Hide}
 	conn, err := dialer.DialContext(ctx, "tcp", to.String())
 	if err != nil {
 		return err

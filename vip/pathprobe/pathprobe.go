@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/internal/retry"
+	"headgate/internal/tcpprobe"
 )
 
 const (
@@ -111,10 +112,10 @@ func (Prober) Connects(ctx context.Context, source netip.Addr, peer netip.AddrPo
 	if source.Is4() {
 		level, option = unix.IPPROTO_IP, unix.IP_TTL
 	}
-	limitHops := func(_, _ string, raw syscall.RawConn) error {
+	limitHops := func(network, address string, raw syscall.RawConn) error {
 		var err error
 		controlErr := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), level, option, hopLimit) })
-		return errors.Join(controlErr, err)
+		return errors.Join(controlErr, err, tcpprobe.Hide(network, address, raw))
 	}
 	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: -1, Control: limitHops}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPortFrom(source, 0), peer)

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 
+	"headgate/internal/tcpprobe"
 	"headgate/sync/backend/healthcheck"
 )
 
@@ -85,6 +86,9 @@ func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (creds *credentials, 
 // requestReadiness connects to an endpoint. On the API server's port, it also requests /readyz. If creds is nil, the request is anonymous.
 func (b *Balancer) requestReadiness(ctx context.Context, endpoint netip.AddrPort, creds *credentials) checkResult {
 	dialer := net.Dialer{Timeout: timeout}
+	if endpoint.Port() != b.apiPort {
+		dialer.Control = tcpprobe.Hide
+	}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPort{}, endpoint)
 	if err != nil {
 		return checkResult{err: err}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/reach"
+	"headgate/internal/tcpprobe"
 )
 
 // inconclusive is the outcome of a connection attempt that was cancelled, or for which this host lacked resources. It says nothing
@@ -22,19 +23,19 @@ func connect(ctx context.Context, target netip.AddrPort, timeout time.Duration) 
 	return connectFrom(ctx, netip.Addr{}, target, timeout)
 }
 
-// Accepts reports whether the target accepts TCP connections. conclusive is false if the attempt was cancelled or lacked local resources.
-func Accepts(ctx context.Context, target netip.AddrPort, timeout time.Duration) (accepted, conclusive bool) {
-	outcome := connect(ctx, target, timeout)
-	return outcome == reach.ProbeConnected, outcome != inconclusive
+// Probe tests one port. conclusive is false if the attempt was cancelled or lacked local resources.
+func Probe(ctx context.Context, target netip.AddrPort, timeout time.Duration) (outcome reach.Outcome, conclusive bool) {
+	outcome = connect(ctx, target, timeout)
+	return outcome, outcome != inconclusive
 }
 
-// connectFrom opens a TCP connection, closes it again, and classifies the result. The kernel enforces the timeout (TCP_USER_TIMEOUT),
+// connectFrom begins a TCP handshake, resets it, and classifies the result. The kernel enforces the timeout (TCP_USER_TIMEOUT),
 // so a reply that arrived in time still counts if this process got no CPU time for a while.
 func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, timeout time.Duration) reach.Outcome {
 	const backstop = 10 * time.Second // extra time after which Go's own timeout applies
 	// After a failed dial, the dialer closes its socket. This variable holds a duplicate, which receivedTCPSegment can still inspect.
 	socket := -1
-	duplicateAndSetTimeout := func(_, _ string, raw syscall.RawConn) error {
+	duplicateAndSetTimeout := func(network, address string, raw syscall.RawConn) error {
 		var err error
 		controlErr := raw.Control(func(fd uintptr) {
 			if socket >= 0 { // The dialer tries again after some errors, so close the duplicate from the earlier attempt.
@@ -45,7 +46,7 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 				err = unix.SetsockoptInt(socket, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
 			}
 		})
-		return errors.Join(controlErr, err)
+		return errors.Join(controlErr, err, tcpprobe.Hide(network, address, raw))
 	}
 	dialer := net.Dialer{Timeout: timeout + backstop, KeepAlive: -1, Control: duplicateAndSetTimeout}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPortFrom(source, 0), target)
@@ -69,7 +70,7 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 	case errors.Is(err, unix.ECONNREFUSED):
 		return reach.ProbeICMPRejected // an ICMP error, as from a firewall
 	case errors.As(err, &failure) && failure.Timeout(), errors.Is(err, unix.ECONNABORTED):
-		// ECONNABORTED means that headgate's VIP process has destroyed the socket, because its SYN got no reply.
+		// ECONNABORTED means that headgate's VIP process has destroyed the socket, because its node is dead.
 		return reach.ProbeTimedOut
 	}
 	return reach.ProbeUnreachable

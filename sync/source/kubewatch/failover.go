@@ -2,7 +2,6 @@ package kubewatch
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -54,9 +53,9 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 		// Probe the server in use too, and prefer it, so that one lost packet does not make us read the whole cluster again.
 		byPreference := slices.Concat([]netip.AddrPort{serverInUse, kubeconfigServer}, others)
 		server, err := firstReady(ctx, newest.kubeconfig.config, byPreference, s.log)
-		// For Source.Health, record whether the search has failed and some server's certificate came from an unknown CA. That happens if the
-		// cluster was rebuilt.
-		s.failoverFoundUnknownCA.Store(isUnknownCA(err))
+		// A rebuilt cluster appears at the kubeconfig's address, even if the old one was last read elsewhere. The other servers may have
+		// left the cluster long ago, so their certificates say nothing about it.
+		s.kubeconfigServerHasUnknownCA.Store(isUnknownCA(err))
 		if err == nil && server != serverInUse {
 			select {
 			case failovers <- failoverRequest{from: newest, to: server}:
@@ -85,7 +84,8 @@ func (s *Source) failOver(ctx context.Context, request failoverRequest) {
 	}
 }
 
-// firstReady probes all servers in parallel, and returns the first in list order that is ready and accepts our credentials.
+// firstReady probes all servers in parallel, and returns the first in list order that is ready and accepts our credentials. If none
+// does, the error is that of the kubeconfig's server, which must be in the list.
 func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPort, log *slog.Logger) (netip.AddrPort, error) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
@@ -101,16 +101,18 @@ func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPo
 			probes.Go(func() { result <- probeServer(ctx, configForServer(config, server)) })
 		}
 	}
-	var failures []error
+	var kubeconfigServerErr error
 	for _, server := range distinct {
 		err := <-results[server]
 		if err == nil {
 			return server, nil
 		}
-		failures = append(failures, err)
+		if !server.IsValid() {
+			kubeconfigServerErr = err
+		}
 		log.Debug("an API server fails its probe", "apiServer", configForServer(config, server).Host, "err", err)
 	}
-	return netip.AddrPort{}, errors.Join(failures...)
+	return netip.AddrPort{}, kubeconfigServerErr
 }
 
 // probeServer asks for /readyz over a new connection, which is closed when ctx ends. The TLS handshake verifies the server before the

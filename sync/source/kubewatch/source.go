@@ -94,8 +94,8 @@ type Source struct {
 	rejectedKubeconfig  fingerprint                 // owned by Run
 	confirmedKubeconfig atomic.Pointer[fingerprint] // set by ConfirmKubeconfig
 
-	// failoverFoundUnknownCA is true if the last failover found no working API server, and at least one had an unknown CA.
-	failoverFoundUnknownCA atomic.Bool
+	// kubeconfigServerHasUnknownCA is the finding of the last search for a working API server.
+	kubeconfigServerHasUnknownCA atomic.Bool
 
 	validateKubeconfig func(path, server string) error // set by SetKubeconfigValidator; may be nil
 
@@ -243,8 +243,7 @@ func (s *Source) Health() Health {
 		h = Health{Since: kubeconfigChangedAt, LastError: kubeconfigProblem}
 	}
 	h.KubeconfigError = kubeconfigProblem
-	// An unknown CA is reported if the session's own server has one, or a server that was tried for a failover.
-	metUnknownCA := h.UnknownCA || s.failoverFoundUnknownCA.Load()
+	metUnknownCA := h.UnknownCA || s.kubeconfigServerHasUnknownCA.Load()
 	h.UnknownCA = metUnknownCA && !h.Healthy
 	h.LastFault, h.FaultReason = s.callbacks.lastFault()
 	return h
@@ -558,7 +557,7 @@ func (s *Source) promoteCandidate() {
 	s.promotedAt = time.Now()
 	s.mu.Unlock()
 	close(candidate.inUse) // tells the session that snapshots now come from it
-	s.failoverFoundUnknownCA.Store(false)
+	s.kubeconfigServerHasUnknownCA.Store(false)
 	candidate.startNeededWatches()
 	if s.config.StatusChanged != nil {
 		candidate.tables.reportStatuses(s.config.StatusChanged)
