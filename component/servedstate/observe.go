@@ -125,7 +125,7 @@ func (o *observer) buildObservation(run *component.Sync) served.Observation {
 		return result
 	}
 	o.updateChecksums(run)
-	o.state.Scope = o.comparisonScope(homeListing, secondaryNames)
+	o.state.Scope = o.comparisonScope(secondaryNames)
 	o.state.Cluster = homeListing.Cluster // identifies the home by the UID of its Service default/kubernetes
 	o.state.Shares = division.SharesFingerprint
 	o.state.SharesRevision = division.RecordVersion // the number of the last `headgate clusters` command that was applied
@@ -135,16 +135,17 @@ func (o *observer) buildObservation(run *component.Sync) served.Observation {
 		o.state.Home = division.ChosenHome
 	}
 	result.State = new(o.state)
+	result.Access = homeListing.Access
 	return result
 }
 
-// comparisonScope hashes everything that decides which objects this host reads. Two hosts can only compare their checksums if this
-// value is equal. For example, hosts that watch different namespaces always have different checksums.
-func (o *observer) comparisonScope(homeListing kubewatch.Reading, secondaryNames []string) uint32 {
+// comparisonScope hashes everything that decides which objects of its home this host reads. Two hosts can only compare their checksums if
+// this value is equal. For example, hosts that watch different namespaces always have different checksums.
+func (o *observer) comparisonScope(secondaryNames []string) uint32 {
 	c := &o.host.Config
 	namespaces := slices.Sorted(slices.Values(c.Namespaces))
 	readsGateways := slices.Contains(c.Features(), snapshot.GatewayClasses)
-	sum := hash(o.host.Version, o.digest.fromManifests, homeListing.Cluster, namespaces, readsGateways, secondaryNames)
+	sum := hash(o.host.Version, o.digest.fromManifests, namespaces, readsGateways, secondaryNames)
 	return max(1, sum) // 0 is reserved for "unknown".
 }
 

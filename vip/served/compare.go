@@ -22,7 +22,7 @@ const usualLag = 2 * time.Second
 
 // Summary describes the state that a host serves. The zero value means that the state is unknown, as for a host that runs release 0.4.
 type Summary struct {
-	// Scope is equal for hosts whose digests can be compared: they run the same release, and read the same parts of the same clusters.
+	// Scope is equal for hosts whose digests can be compared: they run the same release, and read the same parts of their clusters.
 	Scope uint32 `json:"scope"`
 	// Cluster is a hash of the identity of the home cluster, or 0 if that is unknown.
 	Cluster uint32 `json:"cluster"`
@@ -113,7 +113,7 @@ func Compare(own, other *Host) Verdict {
 	if otherDown && !ownDown {
 		return Worse
 	}
-	digestsAreComparable := own.State.Known() && own.State.Scope == other.State.Scope
+	digestsAreComparable := own.State.Known() && own.State.Scope == other.State.Scope && own.State.Cluster == other.State.Cluster
 	if !digestsAreComparable {
 		return compareGrades(own, other)
 	}

@@ -29,6 +29,8 @@ type GroupCluster struct {
 	// Home is the cluster's name, if the operator has chosen the cluster with `headgate clusters home`. Every host applies that command, but
 	// only the first host confirms the cluster. The other hosts see from this name that the confirmation has already happened.
 	Home string `json:"home,omitempty"`
+	// Former is the previous Identity of the same cluster, for hosts that cannot read the new one.
+	Former string `json:"former,omitempty"`
 }
 
 // Fault is a way in which a host serves worse than the other hosts of its group, its partners.

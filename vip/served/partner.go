@@ -64,7 +64,7 @@ func (t *Tracker) isAlive(p *partner) bool { return slices.Contains(t.aliveMembe
 func (t *Tracker) canCompare(p *partner) bool {
 	own := &t.memory.State
 	bothKnown := own.isKnown() && p.State.isKnown()
-	return bothKnown && own.Scope == p.State.Scope && !p.Unfit
+	return bothKnown && own.Scope == p.State.Scope && own.Cluster == p.State.Cluster && !p.Unfit
 }
 
 // compareWith updates the differences from a partner, and the changes that this host has missed.

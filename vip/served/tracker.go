@@ -68,10 +68,12 @@ type Source struct {
 
 // State describes the routing state that a host's proxy (nginx) serves.
 type State struct {
-	// Scope is equal for hosts whose Sums can be compared, because they run the same release and read the same objects.
+	// Scope is equal for hosts of one Cluster whose Sums can be compared, because they run the same release and read the same objects.
 	Scope uint32 `json:"scope"`
 	// Cluster is the identity of the home cluster, or "" if that is unknown.
 	Cluster string `json:"cluster,omitempty"`
+	// ReadUID is set by the Tracker while the host has read another UID than the one by which the group knows the cluster.
+	ReadUID string `json:"readUID,omitempty"`
 	// Sums is shared between copies of the State, and must not be modified.
 	Sums   *Sums  `json:"sums,omitempty"`
 	Routes uint32 `json:"routes"` // the number of routes
@@ -91,6 +93,8 @@ type Observation struct {
 	// State is nil until the daemon has read its source and applied the result.
 	State   *State
 	Sources []Source
+	// Access stands for the server, CA and credentials with which State was read. It is "" if they are unknown.
+	Access string
 	// SourceIsLocal is set if the source is on this host, so that a new listing costs nothing.
 	SourceIsLocal bool
 	// LossGuardActive is set while the loss guard, which protects against suspicious mass deletions, keeps serving objects
@@ -114,6 +118,7 @@ type Memory struct {
 	LacksGroupRoutes bool `json:"lacking,omitempty"`
 	// PeakRoutes is the highest number of routes that the host has served.
 	PeakRoutes uint32 `json:"mostRoutes"`
+	Access     string `json:"access,omitempty"` // as in Observation
 }
 
 // Report is the message that a daemon sends to the other hosts' daemons. Reports can be compared with ==.
@@ -136,7 +141,6 @@ type Tracker struct {
 	memory          Memory
 	observed        Observation                 // the last argument of Observe
 	digest          uint32                      // all of memory.State.Sums in one checksum
-	clusterHash     uint32                      // the hash of memory.State.Cluster
 	failingSources  uint32                      // the bits of the sources that are failing
 	formerSums      map[bucketSum]time.Duration // this host's earlier sums, and until when it had them; see historyRetention
 	partners        []*partner
@@ -175,7 +179,6 @@ func NewTracker(now time.Time, m Memory) *Tracker {
 	if m.State.isKnown() {
 		t.digest = m.State.Sums.digest()
 	}
-	t.clusterHash = crc32.ChecksumIEEE([]byte(m.State.Cluster))
 	t.updateFitness(now)
 	return t
 }
@@ -217,7 +220,8 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 		if !t.hasAppliedState() {
 			t.firstAppliedAt = now
 		}
-		stateChanged = t.setState(clock, *o.State)
+		stateChanged = t.setState(clock, t.identify(*o.State, o.Access))
+		t.memory.Access = o.Access
 		t.updateListingTime()
 	}
 	t.evaluate(now)
@@ -238,9 +242,6 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	old := t.memory.State
 	t.memory.State = next
 	t.memory.PeakRoutes = max(t.memory.PeakRoutes, next.Routes)
-	if next.Cluster != old.Cluster {
-		t.clusterHash = crc32.ChecksumIEEE([]byte(next.Cluster))
-	}
 	// If the operator has just chosen a new home cluster, record it as the cluster that all hosts should read (GroupCluster). Every host
 	// applies that command, but only the first may record it. The others find its name in GroupCluster.Home already.
 	hasNewHome := next.Home != "" && next.Home != old.Home
@@ -319,6 +320,7 @@ func (t *Tracker) ReceiveReport(now time.Time, host string, partnerClock time.Du
 
 // evaluate recomputes this host's fitness, the changes that it has missed, and how recent its state is.
 func (t *Tracker) evaluate(now time.Time) {
+	t.followNewUID()
 	t.updateFitness(now)
 	for _, p := range t.partners {
 		t.compareWith(p, t.Clock(now))
@@ -346,8 +348,9 @@ func (t *Tracker) Report() Report {
 func (t *Tracker) Summary(now time.Time) Summary {
 	m := &t.memory
 	s := Summary{
-		Scope: m.State.Scope, Cluster: t.clusterHash, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, FailingSources: t.failingSources,
+		Scope: m.State.Scope, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, FailingSources: t.failingSources,
 	}
+	s.Cluster = crc32.ChecksumIEEE([]byte(m.State.Cluster))
 	s.Shares = crc32.ChecksumIEEE([]byte(m.State.Shares))
 	s.SharesRevision = m.State.SharesRevision
 	if t.unfitReason.Fault != "" {

@@ -46,6 +46,7 @@ type site struct {
 type clusterVersion struct {
 	sums *served.Sums // checksums of the cluster's objects
 	at   time.Time
+	uid  string // of the Service default/kubernetes
 }
 
 // edgeFaults are the faults that a host has at the moment.
@@ -73,6 +74,7 @@ type edgeHost struct {
 	name            string
 	priority        uint8
 	runsRelease04   bool // release 0.4 does not report which version it serves
+	runsRelease05   bool // release 0.5 takes any new UID for another cluster
 	poweredOff      bool
 	daemonStoppedAt time.Time // zero while the daemon runs
 
@@ -96,7 +98,7 @@ type edgeHost struct {
 // newSite returns a site whose hosts are named a, b, c and so on, in order of falling priority. They are all powered off.
 func newSite(t *testing.T, seed uint64, hosts int, v VIP) *site {
 	s := &site{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 7)), now: time.Unix(1000, 0), vip: v}
-	s.versions = []clusterVersion{{sums: &served.Sums{1}, at: s.now}}
+	s.versions = []clusterVersion{{sums: &served.Sums{1}, at: s.now, uid: "blue"}}
 	for i := range hosts {
 		s.edges = append(s.edges, &edgeHost{site: s, name: string(rune('a' + i)), priority: uint8(150 - i), poweredOff: true})
 	}
@@ -127,7 +129,12 @@ func (s *site) fail(format string, args ...any) {
 func (s *site) changeCluster() {
 	sums := *s.versions[len(s.versions)-1].sums
 	sums[s.rand.IntN(3)] = s.rand.Uint32()
-	s.versions = append(s.versions, clusterVersion{sums: &sums, at: s.now})
+	s.versions = append(s.versions, clusterVersion{sums: &sums, at: s.now, uid: s.versions[len(s.versions)-1].uid})
+}
+
+func (s *site) recreateKubernetesService() {
+	s.changeCluster()
+	s.versions[len(s.versions)-1].uid = fmt.Sprint("blue ", len(s.versions))
 }
 
 // vipOwners returns the running hosts that own the VIP in the given election.
@@ -348,7 +355,7 @@ func (e *edgeHost) readCluster() {
 	// Tell the tracker what the host serves, and how well it reads each of its two sources: the main cluster and a standby cluster. Each
 	// source has its own bit in a mask. ListedAt is the start of its last complete listing.
 	const standbySourceBit = 2
-	e.tracker.Observe(s.now, served.Observation{State: e.servedState, Busy: e.slowBuild, Sources: []served.Source{
+	e.tracker.Observe(s.now, served.Observation{State: e.servedState, Access: e.access(), Busy: e.slowBuild, Sources: []served.Source{
 		{Bit: served.MainSourceBit, Failing: e.noAPIServer || e.slowReadyz, ListedAt: e.lastListStart},
 		{Bit: standbySourceBit, Failing: e.noStandby, ListedAt: e.lastListStart},
 	}})
@@ -356,6 +363,22 @@ func (e *edgeHost) readCluster() {
 		e.pendingListStart = s.now
 		e.listings++
 	}
+}
+
+func (e *edgeHost) access() string {
+	if e.runsRelease05 || e.noRoutes {
+		return ""
+	}
+	return fmt.Sprint("kubeconfig of another cluster: ", e.otherCluster)
+}
+
+// reportTo leaves out the fields that the receiver's release does not know.
+func (e *edgeHost) reportTo(receiver *edgeHost) served.Report {
+	report := e.tracker.Report()
+	if receiver.runsRelease05 {
+		report.State.ReadUID, report.GroupCluster.Former = "", ""
+	}
+	return report
 }
 
 // serveVersion loads a version of the cluster into the host's proxy. A misconfigured host ends up with a different state.
@@ -366,12 +389,15 @@ func (e *edgeHost) serveVersion(version int) {
 	}
 	// A correctly configured host has this state.
 	e.servedState = &served.State{
-		Cluster: "blue", Routes: 20,
+		Cluster: e.site.versions[version].uid, Routes: 20,
 		Sums: e.site.versions[version].sums, // the checksums of the served objects
 		// The tracker compares Sums only between states with the same Scope. So a host that reads other objects gets another Scope below.
 		Scope: 1,
 		// Shares stands for the weights that split traffic between clusters, and SharesRevision counts their changes.
 		Shares: "new", SharesRevision: 2,
+	}
+	if e.runsRelease05 {
+		e.servedState.Scope = 5
 	}
 	e.misconfigured = e.otherCluster || e.oldShares || e.noRoutes
 	switch {
@@ -394,8 +420,8 @@ func (e *edgeHost) exchangeReports() {
 	e.lastSentReport = e.tracker.Report()
 	for _, other := range e.site.edges {
 		if other != e && other.hasDaemon() && !other.runsRelease04 {
-			other.tracker.ReceiveReport(now, e.name, e.tracker.Clock(now), e.tracker.Report())
-			e.tracker.ReceiveReport(now, other.name, other.tracker.Clock(now), other.tracker.Report())
+			other.tracker.ReceiveReport(now, e.name, e.tracker.Clock(now), e.reportTo(other))
+			e.tracker.ReceiveReport(now, other.name, other.tracker.Clock(now), other.reportTo(e))
 		}
 	}
 	// A new tracker waits for a first report from another host. End that wait, because all others may be off or run release 0.4.

@@ -2,12 +2,14 @@ package kubewatch
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"headgate/gateway/snapshot"
 	"headgate/internal/wakeup"
 )
 
@@ -31,6 +33,8 @@ type Reading struct {
 	// address or a restored etcd. It is "" if the roles do not allow reading that Service.
 	Cluster    string
 	Kubeconfig string
+	// Access is a fingerprint of the kubeconfig, including its server, CA and credentials.
+	Access string
 	// Began is when the connection started listing objects. InUse is when snapshots started to come from it.
 	Began, InUse time.Time
 }
@@ -43,7 +47,11 @@ func (s *Source) Reading() Reading {
 	if current == nil {
 		return Reading{}
 	}
-	return Reading{Cluster: current.clusterIdentity(), Kubeconfig: current.kubeconfig.path, Began: current.began, InUse: s.promotedAt}
+	access := sha256.Sum256(append(current.kubeconfig.contentHash[:], current.kubeconfig.tokenHash[:]...))
+	return Reading{
+		Cluster: current.latestIdentity(), Kubeconfig: current.kubeconfig.path, Access: fmt.Sprintf("%x", access[:8]),
+		Began: current.began, InUse: s.promotedAt,
+	}
 }
 
 // Reconnect lists all objects again in a new session, for use when the watches may have stalled. It does nothing while another new session
@@ -129,6 +137,15 @@ func (s *session) clusterIdentity() string {
 		return *identity
 	}
 	return ""
+}
+
+// latestIdentity prefers the watch to the poll, so that this host knows a new UID before a partner reports it.
+func (s *session) latestIdentity() string {
+	id := objectID{kind: "Service", key: snapshot.Key{Namespace: metav1.NamespaceDefault, Name: "kubernetes"}}
+	if service := s.tables.find(id); service != nil {
+		return service.Metadata().UID
+	}
+	return s.clusterIdentity()
 }
 
 func (s *session) readsOtherClusterThan(other *session) bool {

@@ -238,6 +238,12 @@ func (t *tables) has(id objectID) bool {
 	return faulty || t.objects[id] != nil
 }
 
+func (t *tables) find(id objectID) snapshot.Object {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.objects[id]
+}
+
 func (t *tables) size() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
