@@ -137,7 +137,6 @@ func (sy *syncer) configure(loopConfig *reconcile.Config, active *activeConfig, 
 
 // afterPass runs after each successful pass of the loop. It saves the state, and notifies the components and the status writer.
 func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *loopBuilder) {
-	// nginx has the new endpoints now, so any connections that still go to unreachable pod networks may be aborted.
 	sy.inputs.reachability.MarkApplied()
 	wakeup.Send(sy.passSucceeded)
 	sy.problems.Observe(pass.Result.Problems)

@@ -14,9 +14,6 @@ type Desired struct {
 	Routes []Route `json:"routes,omitempty"`
 	// WatchedNodes lists the node addresses on connected networks whose ARP or NDP state must be monitored, even if no route uses them.
 	WatchedNodes []netip.Addr `json:"watch,omitempty"`
-	// Unreachable lists the pods and nodes that have stopped responding. Connections to them are aborted once they retransmit, so that
-	// the proxy tries another endpoint instead of waiting for its read timeout.
-	Unreachable []netip.Prefix `json:"unreachable,omitempty"`
 	// Abandoned are endpoints that the cluster has removed, and whose node is dead. All TCP connections to them are reset.
 	Abandoned []netip.AddrPort `json:"abandoned,omitempty"`
 	// LowerPriorityReason says why other hosts should be preferred as owners of the VIPs, or is "". An example is that most nodes have

@@ -267,7 +267,6 @@ func (p *Planner) buildDesired() *Desired {
 		d.Routes = p.listRoutes()
 	}
 	d.WatchedNodes = p.addressesToWatch()
-	d.Unreachable = p.unreachablePrefixes()
 	d.LowerPriorityReason = p.freezeReason // while frozen, other hosts should be preferred for the VIPs
 	return new(*d)
 }

@@ -235,9 +235,6 @@ func TestABlockedPodNetwork(t *testing.T) {
 	if !choice.AllDown || len(choice.UnreachedNodes) != 3 {
 		t.Errorf("without a NodePort, want all three nodes unreached: %+v", choice)
 	}
-	if unreachable := w.plan.Desired.Unreachable; len(unreachable) != 3 {
-		t.Errorf("want the three pod CIDRs to be unreachable, got %v", unreachable)
-	}
 	w.web.NodePort = 30000
 	w.addPod("n3", ip("10.244.3.3"))
 	w.expect(allRoutes, allNodePorts+"*2") // the weight 2 applies to the last entry, n3, which has two pods

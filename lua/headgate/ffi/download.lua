@@ -25,7 +25,7 @@ local REQUEST = ffi.typeof("headgate_request *") -- our declaration of nginx's n
 local IPPROTO_TCP, TCP_INFO, BYTES_RECEIVED = 6, 11, 16
 local tcp_info = new_array("uint64_t[?]", BYTES_RECEIVED + 1)
 local length = ffi.new("uint32_t[1]")
-local NO_ADDRESS = ffi.new("char[16]") -- an all-zero socket address, for abort()
+local NO_ADDRESS = ffi.new("char[16]") -- an all-zero socket address, for reset()
 
 -- Return the total bytes that the kernel has received on the backend connection, or nil if nginx has released the connection.
 local function received_bytes(peer)
@@ -60,10 +60,14 @@ function _M:bytes()
     return total and total - self.initial_bytes
 end
 
---- Reset the backend connection, which must still be open. On Linux, connect() with an all-zero address resets a TCP socket.
--- After a mere shutdown(), nginx would consider a response without Content-Length complete, and would cache it.
+--- Reset a connection, which must still be open. On Linux, connect() with an all-zero address resets a TCP socket.
+function _M.reset(connection)
+    C.headgate_reconnect(connection.fd, NO_ADDRESS, ffi.sizeof(NO_ADDRESS))
+end
+
+--- Reset the backend connection. After a mere shutdown(), nginx would consider a response without Content-Length complete, and cache it.
 function _M:abort()
-    C.headgate_reconnect(self.peer.connection.fd, NO_ADDRESS, ffi.sizeof(NO_ADDRESS))
+    _M.reset(self.peer.connection)
 end
 
 return _M

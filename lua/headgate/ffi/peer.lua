@@ -18,9 +18,10 @@ local ERROR_ERR = 0x10
 local SMALLEST_POINTER = 4096
 
 --- Report whether the previous attempt used a keepalive connection. Call this in the balancer phase of a retry.
+-- @param request optional; a request that is waiting for its peer, to ask about its current attempt instead
 -- @treturn boolean|nil nil if our C declarations do not match the running nginx
-function _M.used_keepalive()
-    local r = cast(REQUEST, get_request())
+function _M.used_keepalive(request)
+    local r = cast(REQUEST, request or get_request())
     if not fits.upstream or r.upstream == nil then
         return nil
     end

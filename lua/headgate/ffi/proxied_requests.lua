@@ -158,6 +158,25 @@ function _M.list_waiting(wanted_keys, from_deadline, max_timers)
     return collect_from_timers(request_key_of, wanted_keys, from_deadline, max_timers)
 end
 
+local function connection_owned_by(connection, owners)
+    return owners[tonumber(cast(INTEGER, connection.data))] and connection
+end
+
+--- Return the connections on which the given cosockets are waiting.
+function _M.list_cosocket_connections(sockets)
+    if not fits.upstream or #sockets == 0 then
+        return {}
+    end
+    local owners = {}
+    for _, socket in ipairs(sockets) do
+        local context = socket[1] -- lua-nginx-module also stores this userdata's address in connection.data
+        if type(context) == "userdata" then
+            owners[tonumber(cast(INTEGER, cast(BYTES, context)))] = true
+        end
+    end
+    return (collect_from_timers(connection_owned_by, owners))
+end
+
 -- Return the bit mask of a connection's flag "idle". Its position depends on the nginx build. layout.lua has measured the mask of the flag
 -- "reusable". "idle" is the next lower bit, so its mask is half as large.
 local function idle_flag_mask()

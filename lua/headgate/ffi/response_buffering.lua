@@ -45,6 +45,7 @@ local function find_settings(r)
     end
     return has_writer_at(r, words, cached_offset) and cast(SETTINGS, words[cached_offset + 3])
 end
+_M.find_settings = find_settings
 
 --- Check that we have found the real settings. Their values must satisfy the rules that headgate always follows when it writes nginx.conf.
 -- For example, the configured file size is a whole number of MiB.

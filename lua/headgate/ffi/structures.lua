@@ -123,6 +123,7 @@ typedef struct {
     intptr_t buffer_size, rate, busy_size, file_size, write_size;
     intptr_t configured_busy_size, configured_file_size, configured_write_size;
     struct { intptr_t count, size; } buffers;
+    uintptr_t ignore_headers, next_upstream, store_access, next_upstream_tries, buffering, request_buffering;
 } headgate_upstream_settings;
 /* ngx_http_upstream_state_t: the outcome of one try to reach a backend */
 typedef struct { uintptr_t status, response_time, connect_time, header_time; } headgate_try;

@@ -353,6 +353,7 @@ local function parse_with_body_limit(text)
     -- Inherit from the policy instead of changing it, because it may be the shared DEFAULT_POLICY.
     return setmetatable({ max_body = tonumber(bytes) }, { __index = policy })
 end
+_M.parse_with_body_limit = parse_with_body_limit
 
 --- Parse $upstream_addr, such as "10.0.0.1:80, 10.0.0.2:80 : ". This variable and the $upstream_* variables below have one value for each
 -- try. nginx separates the values by "," or " : ".

@@ -299,6 +299,21 @@ local function send_through_nginx(deps, call, upstream_id)
     end
 end
 
+-- The keys are weak, because nginx ends a call without notice if its client leaves.
+local peer_by_open_call = setmetatable({}, { __mode = "k" })
+
+--- List the sockets of the open calls that a connection error would send to another peer.
+-- @tparam function is_wanted function(upstream_id, address) selects the peers
+function _M.repeatable_sockets(is_wanted)
+    local sockets = {}
+    for call, peer in pairs(peer_by_open_call) do
+        if may_repeat(call.request) and call.failed_tries + 1 < MAX_TRIES and is_wanted(call.upstream_id, peer.address) then
+            sockets[#sockets + 1] = call.socket
+        end
+    end
+    return sockets
+end
+
 --- Send the request to one peer.
 -- @return the response; or nil, an error, and whether another try may follow
 local function try_one_peer(deps, call, upstream)
@@ -310,6 +325,7 @@ local function try_one_peer(deps, call, upstream)
     end
     local socket = new_socket(deps, call)
     local options = connect_options(peer, call.request)
+    peer_by_open_call[call] = peer
     local connected, reason = socket:connect(options.address, options.port, options)
     local reuse_count = connected and socket:getreusedtimes() or 0
     local response
@@ -319,14 +335,17 @@ local function try_one_peer(deps, call, upstream)
         -- Only a failed connect counts against the peer's health. Other errors may be caused by the request.
         runtime:unreachable(peer)
     end
+    peer_by_open_call[call] = nil
     if response then
         runtime:answered(peer) -- resets the peer's count of consecutive failures
         return response
     end
-    -- Use up a try, and avoid the peer in later tries, only if the connection was new. A reused connection may have failed merely because
-    -- the peer closed it while it was idle.
+    -- Use up a try, and avoid a peer that is still listed, only if the connection was new. A reused connection may have failed merely
+    -- because the peer closed it while it was idle.
     if reuse_count == 0 then
         call.failed_tries = call.failed_tries + 1
+    end
+    if reuse_count == 0 or peer.gone then
         call.tried = call.tried or {}
         call.tried[peer.address] = true
     end
@@ -362,7 +381,7 @@ function _M.new(deps)
     return function(upstream, request)
         local call = {
             request = request, now = deps.now, deadline = deps.now() + request.timeout, failed_tries = 0,
-            socket = false, socket_timeout = false, any = false,
+            socket = false, socket_timeout = false, any = false, upstream_id = upstream.runtime.id,
         }
         if request.through then
             return send_through_nginx(deps, call, upstream.runtime.id)

@@ -1,7 +1,7 @@
 --- Once a second, scans the requests that this worker has in flight to peers (endpoints). The scan replaces a timer or a header
 -- filter in every request, and so costs short requests nothing. It has three jobs:
 --
--- * If a request has no response yet, report its peer to hang_detector.lua.
+-- * If a request has no response yet, report its peer to hang_detector.lua, and let stranded.lua move it off a silent node.
 -- * If the response of an HTTPRoute is a stream, such as server-sent events, extend its read timeout.
 -- * If the client has left and the peer has begun to respond, abort the response. nginx normally does that by itself. But for an upstream
 --   with a concurrency limit, nginx is told to ignore a client that leaves, because the peer is still busy with that request.
@@ -13,6 +13,9 @@ local timer_scan = require "headgate.upstream.timer_scan"
 local _M = {}
 
 local SUSPECT_AFTER_MS = 1000 -- a peer that has not responded after this time is reported to the hang detector
+local MIN_RETRANSMIT_MS = 200 -- TCP_RTO_MIN; a younger request cannot be stalled
+-- While a request is stalled, these extra scans fill the second, so that it moves soon after its peer is removed.
+local EXTRA_SCANS, EXTRA_SCAN_PAUSE_SECONDS = 2, 0.33
 -- The idle timeout of a stream. It equals the idle timeout of a WebSocket (balancer.lua).
 local STREAM_TIMEOUT_MS = 3600 * 1000
 -- The read timeout of a stream whose client has left. On a route with a cache, nginx may keep reading such a stream, and must not wait an
@@ -35,9 +38,10 @@ end
 --   handover       what the router has recorded about each request, such as its upstream; see route/handover.lua
 --   peers          the load balancer's state, with one "runtime" table for each upstream; see peers.lua
 --   hang_detector  see hang_detector.lua
+--   stranded       see stranded.lua
 --   sleep          ngx.sleep
 --   limited        true if some upstream has a concurrency limit, so that abandoned responses must be aborted; see route/limited.lua
--- @treturn table with tick() and drain()
+-- @treturn table with tick(), follow_stalled() and drain()
 function _M.new(deps)
     -- The next two tables are indexed by request_key, which is the memory address of a request.
     local upstream_id_by_request = deps.handover.upstreams
@@ -46,6 +50,7 @@ function _M.new(deps)
     --   2. Once the response has arrived, extend_stream() deletes the entry if the response is no stream.
     --   3. For a stream, extend_stream() stores a number instead: the read deadline that it has last set.
     local streams = deps.handover.long_streams
+    local any_stalled = false -- in the latest scan
     local self = {}
 
     -- Tell the hang detector that a peer has not responded to a request yet. `runtime` is this worker's state of the request's upstream.
@@ -88,8 +93,14 @@ function _M.new(deps)
                 if streams[request_key] then
                     extend_stream(request, request_key)
                 end
-            elseif proxied.age_ms(request) >= SUSPECT_AFTER_MS then
-                report_suspect(request, upstream_id_by_request[request_key])
+            else
+                local upstream_id, age_ms = upstream_id_by_request[request_key], proxied.age_ms(request)
+                if age_ms >= SUSPECT_AFTER_MS then
+                    report_suspect(request, upstream_id)
+                end
+                if age_ms >= MIN_RETRANSMIT_MS and deps.stranded.move_request(request_key, upstream_id) then
+                    any_stalled = true
+                end
             end
             any_stream = any_stream or streams[request_key] ~= nil
         end
@@ -102,13 +113,31 @@ function _M.new(deps)
         return proxied.list_waiting(upstream_id_by_request, from, limit)
     end
 
+    local scan = timer_scan.new(list_open_requests, inspect, deps.sleep)
+
     --- Inspect all open requests in batches, and sleep between the batches so that the worker can serve requests.
-    self.tick = timer_scan.new(list_open_requests, inspect, deps.sleep)
+    function self.tick()
+        any_stalled = false
+        scan()
+        deps.stranded.move_calls()
+    end
+
+    --- Call this after tick(). It may sleep for most of a second.
+    function self.follow_stalled()
+        for _ = 1, EXTRA_SCANS do
+            if not any_stalled then
+                return
+            end
+            deps.sleep(EXTRA_SCAN_PAUSE_SECONDS)
+            self.tick()
+        end
+    end
 
     --- After a reload, nginx runs no more periodic timers in the old worker. drain() replaces them: it inspects the open requests once a
-    -- second, until that worker's last stream has ended.
+    -- second, until that worker's last stream or stalled request has ended.
     function self.drain()
-        while inspect(list_open_requests()) do
+        while inspect(list_open_requests()) or any_stalled do
+            any_stalled = false
             deps.sleep(1)
         end
     end

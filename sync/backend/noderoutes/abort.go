@@ -6,34 +6,19 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
 
-const (
-	// This host's sockets are scanned for stuck connections to unreachable pod networks. After the set of those networks has changed, a scan
-	// runs twice per second for activePeriod. By then the proxy has stopped sending requests there, so a scan per idleScanInterval suffices.
-	activePeriod     = 30 * time.Second
-	idleScanInterval = 10 * time.Second
-	// pausePerSocket lengthens the time between scans on a host with many sockets. With 100,000 sockets, a scan runs every 2 s.
-	pausePerSocket = 20 * time.Microsecond
-)
-
-// connectionAborter destroys the proxy's TCP connections to unreachable nodes, like `ss --kill`. The proxy then retries on another
-// endpoint at once, instead of waiting for its read timeout. It handles two cases:
-//   - A node seems unreachable. Only "stuck" connections, which are retransmitting, are aborted, so a false alarm does little harm.
-//   - An endpoint is "abandoned": its node is dead, and the cluster has removed it too. All its connections are aborted.
+// connectionAborter destroys the proxy's TCP connections to abandoned endpoints, like `ss --kill`. An endpoint is abandoned if its node
+// is dead, and the cluster has removed it too.
 type connectionAborter struct {
-	config          Config
-	netlinkSocket   *nl.SocketHandle
-	openErr         error          // set if the netlink socket could not be opened
-	warned          bool           // a failure has been logged
-	lastUnreachable []netip.Prefix // the unreachable networks in the last call of abortStuck
-	changedAt       time.Time      // when lastUnreachable changed
-	nextScan        time.Time
+	config        Config
+	netlinkSocket *nl.SocketHandle
+	openErr       error // set if the netlink socket could not be opened
+	warned        bool  // a failure has been logged
 	// lastAbandoned are the abandoned endpoints whose connections have been aborted already.
 	lastAbandoned []netip.AddrPort
 }
@@ -41,32 +26,6 @@ type connectionAborter struct {
 func openAborter(c Config) *connectionAborter {
 	socket, err := nl.Subscribe(unix.NETLINK_SOCK_DIAG)
 	return &connectionAborter{config: c, netlinkSocket: &nl.SocketHandle{Socket: socket}, openErr: err}
-}
-
-// abortStuck aborts the retransmitting connections to the unreachable networks, if a scan is due. It is called twice per second.
-func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
-	if !slices.Equal(unreachable, a.lastUnreachable) {
-		a.lastUnreachable = unreachable
-		a.changedAt = time.Now()
-		a.nextScan = time.Time{}
-	}
-	if len(unreachable) == 0 || time.Now().Before(a.nextScan) {
-		return
-	}
-	stuck, examinedCount, err := a.findSockets(func(s tcpSocket) bool {
-		// After activePeriod, the proxy sends no more requests to these networks. A connection that is still being opened is then a probe that
-		// tests whether the node is back, so leave it alone.
-		isProbe := s.state() == netlink.TCP_SYN_SENT && time.Since(a.changedAt) > activePeriod
-		if isProbe || !s.isRetransmitting() {
-			return false
-		}
-		return slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remoteIP()) })
-	})
-	a.nextScan = time.Now().Add(time.Duration(examinedCount) * pausePerSocket)
-	if time.Since(a.changedAt) > activePeriod {
-		a.nextScan = a.nextScan.Add(idleScanInterval)
-	}
-	a.destroySockets(stuck, err)
 }
 
 // abortAbandoned aborts all connections to the endpoints that were added to the list since the last call. That includes idle
@@ -83,7 +42,7 @@ func (a *connectionAborter) abortAbandoned(abandoned []netip.AddrPort) {
 	if len(newlyAbandoned) == 0 {
 		return
 	}
-	sockets, _, err := a.findSockets(func(s tcpSocket) bool { return newlyAbandoned[netip.AddrPortFrom(s.remoteIP(), s.remotePort())] })
+	sockets, err := a.findSockets(func(s tcpSocket) bool { return newlyAbandoned[netip.AddrPortFrom(s.remoteIP(), s.remotePort())] })
 	a.destroySockets(sockets, err)
 	// Connections that the kernel forwards have no socket, and must be reset separately.
 	if a.config.ResetForwarded != nil {
@@ -111,17 +70,16 @@ func (a *connectionAborter) destroySockets(sockets []tcpSocket, findErr error) {
 	}
 }
 
-// findSockets returns the proxy's outgoing connections for which shouldAbort is true, and the number of sockets that it has examined.
-func (a *connectionAborter) findSockets(shouldAbort func(tcpSocket) bool) (found []tcpSocket, examinedCount int, err error) {
+// findSockets returns the proxy's outgoing connections for which shouldAbort is true.
+func (a *connectionAborter) findSockets(shouldAbort func(tcpSocket) bool) (found []tcpSocket, err error) {
 	if a.openErr != nil {
-		return nil, 0, a.openErr
+		return nil, a.openErr
 	}
 	listeningPorts := map[uint16]bool{}
 	edgeHosts := a.config.OtherEdgeHosts()
 	// visit handles one socket of the kernel's list. It always returns true, to continue with the next socket.
 	visit := func(message []byte) bool {
 		a.config.Yield()
-		examinedCount++
 		if len(message) < len(tcpSocket{}) {
 			return true
 		}
@@ -142,12 +100,12 @@ func (a *connectionAborter) findSockets(shouldAbort func(tcpSocket) bool) (found
 		dump := a.newDiagRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP, family, tcpSocket{}.id())
 		// The error "not found" is treated like an empty list.
 		if err := dump.ExecuteIter(unix.NETLINK_SOCK_DIAG, nl.SOCK_DIAG_BY_FAMILY, visit); ignoreNotFound(err) != nil {
-			return nil, examinedCount, fmt.Errorf("list TCP sockets: %w", err)
+			return nil, fmt.Errorf("list TCP sockets: %w", err)
 		}
 	}
 	// Spare incoming connections, because pods and nodes can also be clients of the proxy. An incoming connection has a listening port as its
 	// local port. Those ports are only known once all sockets have been visited.
-	return slices.DeleteFunc(found, func(s tcpSocket) bool { return listeningPorts[s.localPort()] }), examinedCount, nil
+	return slices.DeleteFunc(found, func(s tcpSocket) bool { return listeningPorts[s.localPort()] }), nil
 }
 
 // newDiagRequest builds a sock_diag request, whose body is a struct inet_diag_req_v2. The netlink library's own functions can neither pause
@@ -166,18 +124,16 @@ func (a *connectionAborter) newDiagRequest(messageType, flags int, family byte, 
 //
 //	 0  address family
 //	 1  TCP state
-//	 3  number of retransmissions
 //	 4  socket ID of 48 bytes, which includes the local port (at 4), the remote port (at 6) and the remote address (at 24)
 //	64  user ID of the socket's owner
 type tcpSocket [72]byte
 
-func (s tcpSocket) family() byte           { return s[0] }
-func (s tcpSocket) state() byte            { return s[1] }
-func (s tcpSocket) isRetransmitting() bool { return s[3] > 0 }
-func (s tcpSocket) id() []byte             { return s[4:52] }
-func (s tcpSocket) localPort() uint16      { return binary.BigEndian.Uint16(s[4:]) }
-func (s tcpSocket) remotePort() uint16     { return binary.BigEndian.Uint16(s[6:]) }
-func (s tcpSocket) uid() int               { return int(binary.NativeEndian.Uint32(s[64:])) }
+func (s tcpSocket) family() byte       { return s[0] }
+func (s tcpSocket) state() byte        { return s[1] }
+func (s tcpSocket) id() []byte         { return s[4:52] }
+func (s tcpSocket) localPort() uint16  { return binary.BigEndian.Uint16(s[4:]) }
+func (s tcpSocket) remotePort() uint16 { return binary.BigEndian.Uint16(s[6:]) }
+func (s tcpSocket) uid() int           { return int(binary.NativeEndian.Uint32(s[64:])) }
 
 func (s tcpSocket) remoteIP() netip.Addr {
 	if s.family() == unix.AF_INET {

@@ -50,7 +50,7 @@ func TestOnlyTheProxysConnectionsToBackendsMayBeAborted(t *testing.T) {
 				t.Fatal(aborter.openErr)
 			}
 			defer aborter.netlinkSocket.Close()
-			found, _, err := aborter.findSockets(c.end)
+			found, err := aborter.findSockets(c.end)
 			if err != nil {
 				t.Fatal(err)
 			}

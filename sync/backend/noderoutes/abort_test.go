@@ -12,9 +12,7 @@ import (
 	"headgate/gateway/reach"
 )
 
-// When a node is unreachable, the proxy's outgoing connections that are retransmitting to it must be aborted. Idle connections,
-// connections to addresses that are not listed as unreachable, incoming connections, and connections of other users must survive.
-func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
+func TestOnlyConnectionsToAbandonedEndpointsAreAborted(t *testing.T) {
 	// The lab has two network namespaces: the edge host (10.50.0.2), and a node (10.50.0.11 and fd00:50::11) with the pod subnets
 	// 10.244.1.0/24 and fd00:244:0:1::/64. connect(from, to, address) returns the client's and the server's end of a new connection.
 	l := startLab(t)
@@ -22,7 +20,7 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 	stuck4, _ := l.connect(l.edge, l.node, "10.244.1.5")
 	stuck6, _ := l.connect(l.edge, l.node, "fd00:244:0:1::5")
 	idle, _ := l.connect(l.edge, l.node, "10.244.1.5")
-	unlisted, _ := l.connect(l.edge, l.node, "fd00:50::11") // this address will not be listed as unreachable
+	unlisted, _ := l.connect(l.edge, l.node, "fd00:50::11")
 	_, incoming := l.connect(l.node, l.edge, "10.50.0.2")
 	ofOtherUser, _ := l.connect(l.edge, l.node, "10.244.1.5")
 	// The lab treats root as the proxy's user. Give this one socket to another user.
@@ -37,18 +35,19 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 		_, err := c.Write([]byte("request"))
 		l.must(err)
 	}
-	// Report both pod subnets and the node's IPv4 address as unreachable, but not the node's IPv6 address.
-	l.client.Set(reach.Desired{
-		Routes: podRoutes(), Unreachable: []netip.Prefix{podRoutes()[0].To, podRoutes()[1].To, prefix("10.50.0.11/32")},
-	})
-	for _, c := range []net.Conn{stuck4, stuck6} {
+	var abandoned []netip.AddrPort
+	for _, c := range []net.Conn{stuck4, stuck6, idle, incoming, ofOtherUser} {
+		abandoned = append(abandoned, netip.MustParseAddrPort(c.RemoteAddr().String()))
+	}
+	l.client.Set(reach.Desired{Routes: podRoutes(), Abandoned: abandoned})
+	for _, c := range []net.Conn{stuck4, stuck6, idle} {
 		l.must(c.SetDeadline(time.Now().Add(waitTimeout)))
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNABORTED) {
 			t.Errorf("to %s: %v", c.RemoteAddr(), err)
 		}
 	}
 	l.stopReconciler() // waits until the reconciler has finished, so that no abort comes after the checks below
-	for name, c := range map[string]net.Conn{"idle": idle, "unlisted": unlisted, "incoming": incoming, "another user's": ofOtherUser} {
+	for name, c := range map[string]net.Conn{"unlisted": unlisted, "incoming": incoming, "another user's": ofOtherUser} {
 		if _, err := c.Write([]byte("more")); err != nil {
 			t.Errorf("%s connection: %v", name, err)
 		}

@@ -71,7 +71,6 @@ func equalDesiredStates(a, b *reach.Desired) bool {
 	return a.LowerPriorityReason == b.LowerPriorityReason &&
 		slices.Equal(a.Routes, b.Routes) &&
 		slices.Equal(a.WatchedNodes, b.WatchedNodes) &&
-		slices.Equal(a.Unreachable, b.Unreachable) &&
 		slices.Equal(a.Abandoned, b.Abandoned)
 }
 

@@ -34,7 +34,6 @@ type line struct {
 	Watch     netip.Addr      `json:"watch,omitzero"`      // a node whose liveness is monitored
 	Neighbour reach.Neighbour `json:"neighbour,omitempty"` // the liveness of Watch; only in responses
 
-	Unreachable   netip.Prefix   `json:"unreachable,omitzero"`    // abort stuck connections to this network
 	Abandoned     netip.AddrPort `json:"abandoned,omitzero"`      // abort all connections to this endpoint
 	LowerPriority string         `json:"lowerPriority,omitempty"` // why this host should be less preferred for virtual IPs
 
@@ -84,9 +83,6 @@ func writeDesired(w io.Writer, d reach.Desired, yield func()) error {
 		for _, a := range d.WatchedNodes {
 			add(line{Watch: a})
 		}
-		for _, p := range d.Unreachable {
-			add(line{Unreachable: p})
-		}
 		for _, endpoint := range d.Abandoned {
 			add(line{Abandoned: endpoint})
 		}
@@ -104,9 +100,6 @@ func readDesired(r io.Reader, yield func()) (reach.Desired, error) {
 		}
 		if l.Watch.IsValid() {
 			d.WatchedNodes = append(d.WatchedNodes, l.Watch)
-		}
-		if l.Unreachable.IsValid() {
-			d.Unreachable = append(d.Unreachable, l.Unreachable)
 		}
 		if l.Abandoned.IsValid() {
 			d.Abandoned = append(d.Abandoned, l.Abandoned)

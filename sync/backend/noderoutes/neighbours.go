@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"log/slog"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
@@ -29,6 +30,8 @@ const (
 	// deadAfterChecks is the number of consecutive checks without a reply after which a node is dead. The kernel receives the replies, so
 	// if this process lacks CPU time, detection is delayed but never wrong.
 	deadAfterChecks = 7
+	// keepAddressForChecks is 30 s, which is about how long the kernel by itself keeps sending to a silent neighbour.
+	keepAddressForChecks = 60
 )
 
 // neighbourMonitor detects dead Kubernetes nodes on the local link, using the kernel's neighbour (ARP and NDP) table.
@@ -49,7 +52,8 @@ type neighbourKey struct {
 // nodeLiveness is the state of one monitored node.
 type nodeLiveness struct {
 	verdict    reach.Neighbour
-	unanswered int // the checks without a reply since probing began, including the check that started it
+	unanswered int    // the checks without a reply since probing began, including the check that started it
+	probedMAC  string // the raw hardware address that has stopped answering
 }
 
 // check reads the neighbour table, makes the kernel probe the watched nodes that are due, and returns the known verdicts. It logs an error
@@ -148,7 +152,7 @@ func (node nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Ne
 	case entry.State == unix.NUD_STALE, entry.State == unix.NUD_DELAY: // not confirmed, so keep the verdict and start probing
 		return nodeLiveness{verdict: node.verdict, unanswered: 1}, probeRequest
 	case entry.State == unix.NUD_PROBE: // the kernel is still probing
-		return nodeLiveness{verdict: node.verdict, unanswered: node.unanswered + 1}, nil
+		return nodeLiveness{verdict: node.verdict, unanswered: node.unanswered + 1, probedMAC: string(entry.HardwareAddr)}, nil
 	}
 	// The entry is missing, FAILED (no reply came) or INCOMPLETE (the address is being resolved). Count the check as unanswered, and send
 	// NTF_USE, which makes the kernel resolve the address again.
@@ -156,5 +160,13 @@ func (node nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Ne
 	if node.unanswered >= deadAfterChecks {
 		node.verdict = reach.NeighbourDead
 	}
-	return nodeLiveness{verdict: node.verdict, unanswered: node.unanswered + 1}, &netlink.Neigh{Flags: unix.NTF_USE}
+	node.unanswered++
+	// When a resolution times out, the kernel fails every connection attempt with EHOSTUNREACH. Our probes must not bring that forward for
+	// a node that is only paused. So once the broadcast has gone out, return to probing the known address.
+	isResolving := entry.State == unix.NUD_INCOMPLETE
+	if isResolving && node.verdict == reach.NeighbourDead && node.probedMAC != "" && node.unanswered <= keepAddressForChecks {
+		probeRequest.HardwareAddr = net.HardwareAddr(node.probedMAC)
+		return node, probeRequest
+	}
+	return node, &netlink.Neigh{Flags: unix.NTF_USE}
 }

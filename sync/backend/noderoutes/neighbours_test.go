@@ -1,6 +1,8 @@
 package noderoutes
 
 import (
+	"bytes"
+	"net"
 	"net/netip"
 	"strings"
 	"testing"
@@ -74,6 +76,19 @@ func TestLivenessFromNeighbourStates(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+func TestAPausedNodeKeepsItsHardwareAddressForAWhile(t *testing.T) {
+	mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
+	var request *netlink.Neigh
+	node, _ := nodeLiveness{}.advance(netlink.Neigh{State: unix.NUD_PROBE, HardwareAddr: mac})
+	for check := 2; check < 2*keepAddressForChecks; check++ {
+		node, request = node.advance(netlink.Neigh{State: unix.NUD_INCOMPLETE})
+		isDead, isRestored := node.verdict == reach.NeighbourDead, bytes.Equal(request.HardwareAddr, mac)
+		if isDead != (check > deadAfterChecks) || isRestored != (isDead && check <= keepAddressForChecks) {
+			t.Fatalf("check %d: dead: %t, address restored: %t", check, isDead, isRestored)
 		}
 	}
 }

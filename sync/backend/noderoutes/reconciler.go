@@ -222,7 +222,7 @@ func timeUntilNextCheck() time.Duration {
 	return wait
 }
 
-// monitor periodically checks the neighbours, aborts stuck connections, and passes on the request for a lower priority.
+// monitor periodically checks the neighbours, aborts abandoned connections, and passes on the request for a lower priority.
 func (reconciler *Reconciler) monitor(ctx context.Context) {
 	lowerPriorityReason := ""
 	for {
@@ -243,8 +243,6 @@ func (reconciler *Reconciler) monitor(ctx context.Context) {
 			reconciler.config.LowerPriority(ctx, lowerPriorityReason)
 		}
 		reconciler.checkNeighbours(desired, host)
-		// Abort the stuck connections to pods and nodes that have stopped responding, and all connections to abandoned endpoints.
-		reconciler.aborter.abortStuck(desired.Unreachable)
 		reconciler.aborter.abortAbandoned(desired.Abandoned)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,14 +48,12 @@ type Manager struct {
 	// noNodes is set while the input has no Kubernetes Nodes, so that there is nothing to route to.
 	noNodes atomic.Bool
 
-	mu      sync.Mutex // guards all below
-	planner *reach.Planner
-	plan    reach.Plan
-	// A plan is "applied" once the proxy has received its endpoints. The next two fields come from the last applied plan.
-	appliedUnreachable []netip.Prefix // the networks that are unreachable
-	appliedTable       *reach.Table   // the table of reachable pods; an unchanged table keeps its pointer, so pointers are compared
-	timer              *time.Timer    // signals Changed when the plan asks to be recomputed
-	changeLog          changeLogger
+	mu           sync.Mutex // guards all below
+	planner      *reach.Planner
+	plan         reach.Plan
+	appliedTable *reach.Table // the last table that the proxy has received; an unchanged table keeps its pointer
+	timer        *time.Timer  // signals Changed when the plan asks to be recomputed
+	changeLog    changeLogger
 }
 
 // New returns a Manager. If the host's network cannot be read, it logs that and plans nothing, so the proxy uses all endpoints unchanged.
@@ -144,7 +141,7 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 // executePlan requests the plan's routes, starts its probes, and schedules the next plan. The caller must hold the lock.
 func (m *Manager) executePlan() {
 	if desired := m.plan.Desired; desired != nil { // the kernel state to install; nil until the existing routes are known
-		m.routeClient.Set(holdBackNewUnreachable(*desired, m.appliedUnreachable))
+		m.routeClient.Set(*desired)
 		// If most nodes become unreachable at once, this host is probably at fault. The planner then "freezes" its decisions, and asks
 		// that other hosts be preferred for the VIPs. Log when that begins and ends.
 		m.changeLog.logFreeze(desired.LowerPriorityReason)
@@ -178,30 +175,11 @@ func (m *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNA
 // ServiceVerdicts returns the probe results of all Services.
 func (m *Manager) ServiceVerdicts() []reach.ServiceVerdict { return m.serviceProber.Verdicts() }
 
-// MarkApplied records that the proxy has received the endpoints of the last plan. Only now is it safe to tell the VIP process about newly
-// unreachable networks. That process aborts the connections to them, and the proxy must not retry these on the same endpoints.
+// MarkApplied records that the proxy has received the endpoints of the last plan.
 func (m *Manager) MarkApplied() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.appliedTable = m.plan.Table
-	if desired := m.plan.Desired; desired != nil {
-		m.appliedUnreachable = desired.Unreachable
-		m.routeClient.Set(*desired)
-	}
-}
-
-// holdBackNewUnreachable removes from d.Unreachable the networks that the proxy does not know about yet. knownToProxy is the sorted list of
-// those that it knows.
-//
-// Suppose that a node dies. The VIP process aborts the stuck connections to it, and the proxy retries them. If the proxy still had that
-// node's endpoints, it could retry on the same dead node. So a newly unreachable network is held back until the proxy has the new
-// endpoints.
-func holdBackNewUnreachable(d reach.Desired, knownToProxy []netip.Prefix) reach.Desired {
-	d.Unreachable = slices.DeleteFunc(slices.Clone(d.Unreachable), func(p netip.Prefix) bool {
-		_, found := slices.BinarySearchFunc(knownToProxy, p, netip.Prefix.Compare)
-		return !found
-	})
-	return d
 }
 
 // Waiting reports whether the last plan is still waiting for the first results of probes or routes.

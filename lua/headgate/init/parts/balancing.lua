@@ -30,6 +30,7 @@ local slow_start = require "headgate.upstream.slow_start"
 local source_ports = require "headgate.upstream.source_ports"
 local span = require "headgate.ffi.span"
 local spare_try = require "headgate.upstream.spare_try"
+local stranded = require "headgate.upstream.stranded"
 local tally = require "headgate.shared.tally"
 local tries = require "headgate.upstream.policy.tries"
 
@@ -77,13 +78,6 @@ hung_peer_detector = hang_detector.new({
     peers = peer_registry, ngx = ngx, semaphore = semaphore, later = start_timer,
     send = function(address, target) return probe.send(ngx.socket.tcp, address, target) end,
 })
--- No Lua code runs for a request while it waits for its peer. This scanner therefore inspects the requests in flight once a second. For
--- example, it reports a peer that has not responded yet to the hang detector.
-local request_scanner = open_requests.new({
-    handover = handover, peers = peer_registry, hang_detector = hung_peer_detector,
-    limited = config.limited, -- whether any upstream has a concurrency limit
-    sleep = function(seconds) ngx.sleep(seconds) end,
-})
 -- Several workers may each hold an idle keepalive connection to the same peer. This function keeps one such connection for the whole host,
 -- and closes the others.
 local close_surplus_connections = idle_connections.new({
@@ -99,24 +93,6 @@ local activity = cluster_activity.new({
         add(amount)
     end,
 })
-
---- Start the timer that runs once a second for the cluster activity, the request scanner, the hang detector and the surplus connections.
--- Call this when a worker starts.
-local function start_periodic_work()
-    local ok, err = ngx.timer.every(1, function(is_worker_exiting)
-        activity:tick()
-        if is_worker_exiting then
-            -- The timer will not fire again, but long requests such as WebSockets may stay open. drain() scans until they have ended.
-            return request_scanner.drain()
-        end
-        request_scanner.tick()
-        hung_peer_detector:tick()
-        close_surplus_connections()
-    end)
-    if not ok then
-        ngx.log(ngx.ERR, "cannot start the timer that detects hung endpoints: ", err)
-    end
-end
 
 --- Like ngx.crc32_long, but also accepts a span (a pointer and a length, see span.lua).
 local function crc32(text)
@@ -157,6 +133,34 @@ local spare_try_detector = spare_try.new({
     path = config.retry_socket, api = ngx_balancer, tcp = ngx.socket.tcp, now = monotonic_now,
     exiting = ngx.worker.exiting, log = log_notice,
 })
+
+-- No Lua code runs for a request while it waits for its peer. This scanner therefore inspects the requests in flight once a second. For
+-- example, it reports a peer that has not responded yet to the hang detector.
+local request_scanner = open_requests.new({
+    handover = handover, peers = peer_registry, hang_detector = hung_peer_detector,
+    stranded = stranded.new({ state = state, upstreams = upstreams, spare = spare_try_detector, policy_tries = policy_tries }),
+    limited = config.limited, -- whether any upstream has a concurrency limit
+    sleep = function(seconds) ngx.sleep(seconds) end,
+})
+
+--- Start the timer that runs once a second for the cluster activity, the request scanner, the hang detector and the surplus connections.
+-- Call this when a worker starts.
+local function start_periodic_work()
+    local ok, err = ngx.timer.every(1, function(is_worker_exiting)
+        activity:tick()
+        if is_worker_exiting then
+            -- The timer will not fire again, but long requests such as WebSockets may stay open. drain() scans until they have ended.
+            return request_scanner.drain()
+        end
+        request_scanner.tick()
+        hung_peer_detector:tick()
+        close_surplus_connections()
+        request_scanner.follow_stalled()
+    end)
+    if not ok then
+        ngx.log(ngx.ERR, "cannot start the timer that detects hung endpoints: ", err)
+    end
+end
 
 return {
     start = start_periodic_work,

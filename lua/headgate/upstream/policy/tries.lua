@@ -280,6 +280,16 @@ function _M.new(deps)
         return is_idempotent or not request_was_sent()
     end
 
+    --- Predict whether a connection error would lead to a retry of a request that has no response yet.
+    -- @treturn boolean|nil nil if the request's policy leaves that to nginx
+    function self.will_retry(key, was_sent, method)
+        local policy = policies[key]
+        if not (policy and policy.retries and was_sent) then
+            return nil
+        end
+        return policy.retries > 0 and not policy.streamed and not NOT_IDEMPOTENT[method]
+    end
+
     --- Count a failed try against its peer, unless the balancer has already done so.
     -- @treturn string what remains of $headgate_peer once the peer's address and FAILURE_COUNTED_SUFFIX are removed
     local function record_failure(policy, status)
