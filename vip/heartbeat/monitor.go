@@ -92,12 +92,15 @@ type queuedChallenge struct {
 // memberState is the monitor's state for one other host. The embedded Member provides the fields Host and Address.
 type memberState struct {
 	Member
-	incarnation      uint64 // the process whose packets are accepted; 0 if there is none yet
-	pastIncarnations []uint64
-	verdict          Kind      // Up, Crashed, Silent or Left; 0 until the member has responded for the first time
-	verdictTime      time.Time // when the verdict was reached
-	verdictReason    string
-	channels         map[ChannelName]*channelState
+	incarnation       uint64 // the process whose packets are accepted; 0 if there is none yet
+	pastIncarnations  []uint64
+	dialedIncarnation uint64    // the process that last answered at Address
+	contender         uint64    // another process that has answered while the accepted one seemed alive
+	duplicate         uint64    // a contender that the accepted process has outlived, so that it was no restart
+	verdict           Kind      // Up, Crashed, Silent or Left; 0 until the member has responded for the first time
+	verdictTime       time.Time // when the verdict was reached
+	verdictReason     string
+	channels          map[ChannelName]*channelState
 
 	publishedState []byte // the payload that the member has published
 	stateSequence  uint64 // the sequence number of the packet that carried publishedState
@@ -150,6 +153,9 @@ func (m *monitor) setMembers(members []Member) {
 			}
 			m.members[wantedMember.Host] = known
 		}
+		if known.Address != wantedMember.Address {
+			known.dialedIncarnation, known.duplicate = 0, 0
+		}
 		known.Member = wantedMember
 	}
 	for host := range m.members {
@@ -176,9 +182,10 @@ func (m *monitor) handlePacket(now time.Time, via ChannelName, p packet) {
 	}
 	ch := peer.channels[via]
 	if p.kind == kindResponse && m.isValidResponse(now, peer, p) {
-		m.markAlive(now, peer, p.incarnation)
-		ch.recordPacket(now, p.sequence)
-		m.updatePublishedState(now, peer, p)
+		if m.markAlive(now, peer, p.incarnation) {
+			ch.recordPacket(now, p.sequence)
+			m.updatePublishedState(now, peer, p)
+		}
 		return
 	}
 	// The packet comes from an unknown process, or from a process that was declared dead. It may be a replay.
@@ -213,28 +220,53 @@ func (m *monitor) isValidResponse(now time.Time, peer *memberState, p packet) bo
 
 // handleHandshake records a completed TCP handshake with a member. It includes a challenge, so it proves that the member is alive.
 func (m *monitor) handleHandshake(now time.Time, host string, incarnation uint64) {
-	if peer := m.members[host]; peer != nil {
-		m.markAlive(now, peer, incarnation)
+	if peer := m.members[host]; peer != nil && m.markAlive(now, peer, incarnation) {
 		peer.channels[Session].LastReceived = now
 	}
 }
 
-// markAlive records that the given process of a member has just proved to be alive.
-func (m *monitor) markAlive(now time.Time, peer *memberState, incarnation uint64) {
-	peer.nonceCreated = time.Time{}
+// handleDialed records which process has completed a handshake at the member's own address.
+func (m *monitor) handleDialed(host string, incarnation uint64) {
+	if peer := m.members[host]; peer != nil {
+		peer.dialedIncarnation = incarnation
+	}
+}
+
+// markAlive handles a process's proof that it is alive, and reports whether that process now stands for the member. A running process
+// gives way only to one at the member's own address, because any other may be on a clone of its machine.
+func (m *monitor) markAlive(now time.Time, peer *memberState, incarnation uint64) bool {
+	seemsAlive := peer.verdict == Up && !peer.sessionClosed && now.Sub(peer.lastHeard()) <= m.quietThreshold()
 	switch {
 	case incarnation == peer.incarnation:
-		peer.sessionClosed = false
-		if peer.verdict == Up {
-			m.clearSuspicion(peer)
-		} else {
-			m.revokeVerdict(now, peer)
-		}
-	case slices.Contains(peer.pastIncarnations, incarnation):
-		// Process A answered, then process B, and now A again. So B was no restart of A: both are running under the same host name.
-		m.reportClash(now, peer, "two processes answer to this name by turns: give each host a name of its own")
+		m.confirmProcess(now, peer)
+	case incarnation == peer.dialedIncarnation:
+		m.acceptNewProcess(now, peer, incarnation)
+	case incarnation == peer.duplicate || slices.Contains(peer.pastIncarnations, incarnation):
+		m.reportClash(now, peer, twoProcesses)
+		return false
+	case seemsAlive:
+		peer.contender = incarnation
+		return false
 	default:
 		m.acceptNewProcess(now, peer, incarnation)
+	}
+	peer.nonceCreated = time.Time{}
+	peer.contender = 0
+	return true
+}
+
+const twoProcesses = "two processes answer to this name by turns: give each host a name of its own"
+
+func (m *monitor) confirmProcess(now time.Time, peer *memberState) {
+	peer.sessionClosed = false
+	if peer.verdict == Up {
+		m.clearSuspicion(peer)
+	} else {
+		m.revokeVerdict(now, peer)
+	}
+	if peer.contender != 0 {
+		peer.duplicate = peer.contender
+		m.reportClash(now, peer, twoProcesses)
 	}
 }
 

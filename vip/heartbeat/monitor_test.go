@@ -454,14 +454,44 @@ func TestAnnouncedShutdownIsNotACrash(t *testing.T) {
 	f.wantEvents("farewell, then the end of the session", "beta left")
 }
 
-// A second process with beta's name looks like a restart at first. If the first process then connects again, two processes must be using
-// that name, which the monitor reports as a clash.
+func TestACloneDoesNotReplaceARunningProcess(t *testing.T) {
+	f := newMonitorFixture(t)
+	f.connect("beta")
+	cloneSends := func() {
+		f.handlePacket(f.now, UDP, packet{kind: kindHeartbeat, from: "beta", incarnation: secondIncarnation, sequence: 1e9})
+		f.handlePacket(f.now, UDP, packet{
+			kind: kindResponse, from: "beta", to: "self", incarnation: secondIncarnation, sequence: 1e9, nonce: f.members["beta"].nonce,
+		})
+	}
+	cloneSends()
+	f.respond("beta", f.incarnationOf("beta"))
+	f.advance(2*time.Second, allChannels(), "beta")
+	f.wantEvents("both run", "beta clash")
+	for range 20 {
+		f.advanceInSilence(step)
+		cloneSends()
+	}
+	f.wantEvents("the clone does not hide the original's death", "beta quiet, beta silent")
+	f.setMembers([]Member{{Host: "beta", Address: netip.MustParseAddrPort("192.0.2.3:1")}})
+	cloneSends()
+	f.wantEvents("gossip has given the name to the clone", "beta up restarted")
+}
+
+func TestTheProcessAtTheMembersAddressReplacesACloneThatWasHeardFirst(t *testing.T) {
+	f := newMonitorFixture(t)
+	f.handleHandshake(f.now, "beta", secondIncarnation)
+	f.handleDialed("beta", f.incarnationOf("beta"))
+	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
+	f.handleHandshake(f.now, "beta", secondIncarnation)
+	f.wantEvents("the clone, the original, the clone", "beta up, beta up restarted, beta clash")
+}
+
 func TestDuplicateHostNameIsReported(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
 	f.handleHandshake(f.now, "beta", secondIncarnation)
 	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
-	f.wantEvents("a peer's name twice", "beta up restarted, beta clash")
+	f.wantEvents("a peer's name twice", "beta clash")
 	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
 	f.wantEvents("the clash is reported only once", "")
 

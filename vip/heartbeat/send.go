@@ -64,7 +64,7 @@ func (d *Detector) isSpare(s *session) bool {
 	}
 	// s is a spare only if the preferred session exists too.
 	for other := range d.sessions {
-		if other != s && other.host == s.host {
+		if other != s && other.host == s.host && other.incarnation == s.incarnation {
 			return true
 		}
 	}

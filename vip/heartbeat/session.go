@@ -329,15 +329,18 @@ func (d *Detector) runSession(ctx context.Context, s *session) sessionEnd {
 	return end
 }
 
-// addSession registers a session, and closes an older session with the same member in the same direction. The caller holds d.mu.
+// addSession registers a session, and closes an older session with the same process in the same direction. The caller holds d.mu.
 func (d *Detector) addSession(now time.Time, s *session) {
 	for other := range d.sessions {
-		if other.host == s.host && other.dialed == s.dialed {
+		if other.host == s.host && other.incarnation == s.incarnation && other.dialed == s.dialed {
 			delete(d.sessions, other)
 			_ = other.conn.Close() // also stops the goroutine that reads it
 		}
 	}
 	d.sessions[s] = struct{}{}
+	if s.dialed {
+		d.monitor.handleDialed(s.host, s.incarnation)
+	}
 	d.monitor.handleHandshake(now, s.host, s.incarnation)
 	d.sendSession(s, outgoing{kind: kindHeartbeat})
 }
