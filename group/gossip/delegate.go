@@ -21,7 +21,7 @@ type delegate struct{ g *Gossip }
 // memberlist gossips a few bytes of metadata for each node (edge host). They have four parts:
 //  1. metaVersion (1 byte)
 //  2. the instance number, which each process draws at random (8 bytes)
-//  3. the bytes that the caller has given to Gossip.SetMeta
+//  3. the bytes that the caller has given to Gossip.SetMeta, followed by leavingMetaSuffix during a shutdown
 //  4. tlsMetaSuffix
 const (
 	metaVersion     = 1
@@ -29,12 +29,17 @@ const (
 	// tlsMetaSuffix announces that this process accepts requests over TLS. Release 0.3 and older do not send it, and need the legacy
 	// protocol. The suffix starts with a space, because those releases split the metadata into words, and ignore unknown words.
 	tlsMetaSuffix = " tls"
+	// leavingMetaSuffix is needed because memberlist does not tell its delegate whether a node has left or died.
+	leavingMetaSuffix = " bye"
 )
 
 // NodeMeta implements memberlist.Delegate.
 func (d *delegate) NodeMeta(limit int) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{metaVersion}, d.g.instance)
 	b = append(b, *d.g.meta.Load()...)
+	if d.g.leaving.Load() {
+		b = append(b, leavingMetaSuffix...)
+	}
 	b = append(b, tlsMetaSuffix...)
 	return b[:min(len(b), limit)]
 }
@@ -44,7 +49,8 @@ func parseMeta(b []byte) []byte {
 	if len(b) < metaHeaderBytes || b[0] != metaVersion {
 		return nil
 	}
-	return append([]byte{}, bytes.TrimSuffix(b[metaHeaderBytes:], []byte(tlsMetaSuffix))...)
+	meta := bytes.TrimSuffix(b[metaHeaderBytes:], []byte(tlsMetaSuffix))
+	return append([]byte{}, bytes.TrimSuffix(meta, []byte(leavingMetaSuffix))...)
 }
 
 // processOf identifies the process behind a member, from the member's metadata.
@@ -89,7 +95,7 @@ func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.updateMember(n) }
 // NotifyLeave implements memberlist.EventDelegate.
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	name := n.Name
-	leftGracefully := n.State == memberlist.StateLeft // false if the host has stopped responding without notice
+	leftGracefully := bytes.HasSuffix(n.Meta, []byte(leavingMetaSuffix+tlsMetaSuffix))
 	d.g.mu.Lock()
 	delete(d.g.members, name)
 	d.g.removeLink(name) // closes the connections for requests to that host

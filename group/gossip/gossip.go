@@ -186,6 +186,7 @@ type Gossip struct {
 	clashSuspected chan struct{} // wakes watchClash when another process may have our name
 	joined         chan struct{} // closed after the first attempt to join all peers
 	closeOnce      sync.Once
+	leaving        atomic.Bool
 
 	mu      sync.Mutex // guards the fields below
 	members map[string]Member
@@ -331,7 +332,7 @@ func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {
 		if !g.refusesToServe() {
-			if leaveErr := g.broadcastQuickly(g.memberlist.Leave); leaveErr != nil {
+			if leaveErr := g.broadcastQuickly(g.leave); leaveErr != nil {
 				g.cfg.Log.Info("the others may see this host leave late", "err", leaveErr)
 			}
 		}
@@ -343,6 +344,13 @@ func (g *Gossip) Close() error {
 		return fmt.Errorf("gossip: %w", err)
 	}
 	return nil
+}
+
+// leave sends the metadata first, because a node's leave message replaces its other queued messages.
+func (g *Gossip) leave(timeout time.Duration) error {
+	g.leaving.Store(true)
+	_ = g.memberlist.UpdateNode(timeout) // Only a log line of the other hosts depends on it.
+	return g.memberlist.Leave(timeout)
 }
 
 // Run keeps joining the peers until ctx ends. It then leaves the group by calling Close, and returns the error of Close.

@@ -154,6 +154,18 @@ func TestHostsFindEachOtherAndTheirMetadata(t *testing.T) {
 	}
 }
 
+func TestTheLogTellsALeaveFromADeath(t *testing.T) {
+	secret := NewSecret()
+	a := startHost(t, hostSpec{name: "a", secret: secret})
+	b := startHost(t, hostSpec{name: "b", secret: secret}, a)
+	waitForMembers(t, "a b", a, b)
+	(&delegate{a.Gossip}).NotifyLeave(&memberlist.Node{Name: "dead", Meta: (&delegate{b.Gossip}).NodeMeta(memberlist.MetaMaxSize)})
+	b.stop()
+	for _, want := range []string{"host=dead left=false", "host=b left=true"} {
+		netns.Eventually(t, waitTimeout, want, func() bool { return strings.Contains(a.log.String(), want) })
+	}
+}
+
 // A host retries its configured peers forever. It therefore joins a peer that starts late, and joins it again after a restart.
 func TestLateOrRestartedPeerIsJoined(t *testing.T) {
 	secret := NewSecret()
