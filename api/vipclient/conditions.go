@@ -52,6 +52,9 @@ func (s Status) ownConditions() (list health.List) {
 		list.Add(health.HostNameClash, "%s", s.Gossip.Clash)
 	}
 	for _, v := range s.VIPs {
+		if v.ForeignMAC != "" {
+			list = append(list, s.conflictCondition(v))
+		}
 		condition, found := s.vipCondition(v)
 		if !found {
 			continue
@@ -74,6 +77,11 @@ func (s Status) ownConditions() (list health.List) {
 		list.Add(health.HostDrained, "this host is drained: 'headgate undrain' ends that")
 	}
 	return list
+}
+
+func (s Status) conflictCondition(v speaker.VIPStatus) health.Condition {
+	return health.New(health.VIPConflict, "clients of %s may reach another machine (last seen at %s): %s",
+		v.Name, v.ForeignAt.UTC().Format(time.RFC3339), s.describeOccupant(v.ForeignMAC)).About(v.Name)
 }
 
 // poorHealthCondition reports that this host hands its VIPs to healthier hosts. Each host assesses its own health. The assessment
@@ -184,6 +192,11 @@ func StateOf(m speaker.MemberStatus) health.State {
 
 // linkConditions lists the heartbeat channels and gossip connections that fail.
 func (s Status) linkConditions() (list health.List) {
+	if s.LostAddress != "" { // Every connection then fails, and advice about firewalls would mislead.
+		list.Add(health.HostAddressChanged, "this host's address has changed, but gossip and the copying of connections still use %s: "+
+			"write the new address into gossip.members on all hosts, and run 'systemctl restart headgate-vip'", s.LostAddress)
+		return list
+	}
 	// Heartbeats travel over several channels, such as UDP. A channel is lost if it is silent while another channel still hears the member.
 	for _, member := range s.Heartbeats {
 		for _, channel := range member.Channels {

@@ -34,7 +34,9 @@ type Status struct {
 	Heartbeats      []heartbeat.MemberStatus   `json:"detectors"`
 	RejectedSenders []heartbeat.RejectedSender `json:"strangers"`
 	Gossip          *gossip.Status             `json:"gossip,omitempty"`
-	Flows           []Flow                     `json:"flows"` // the VIPs whose connections are being drained
+	// LostAddress is the IP address that gossip and heartbeats use, if the host no longer has it.
+	LostAddress string `json:"lostAddress,omitempty"`
+	Flows       []Flow `json:"flows"` // the VIPs whose connections are being drained
 	// DetectorStalls counts how often failure detection paused because this process itself had stalled.
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"` // state changes of the VIPs

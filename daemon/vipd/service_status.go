@@ -87,7 +87,7 @@ func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
 		addWarning("connections are not copied, so a failover would cut some: %s", why)
 	}
 	for _, h := range status.Copies.Hosts {
-		if h.Error != "" {
+		if h.Error != "" && groupStatus.LostAddress == "" {
 			addWarning("connections are not copied to %s, so a failover would cut some (%s): open TCP port %d there, and run this release",
 				h.Host, h.Error, s.flowReplicator.Listen.Port())
 		}

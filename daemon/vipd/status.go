@@ -8,6 +8,7 @@ import (
 
 	"headgate/api/vipclient"
 	"headgate/internal/health"
+	"headgate/sync/backend/hostnet"
 	"headgate/vip/election"
 	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
@@ -91,6 +92,9 @@ func (p *Process) groupStatus() vipclient.Status {
 	if p.gossip != nil {
 		g := p.gossip.Status()
 		s.Gossip = &g
+		if ip := p.gossip.Address().Addr(); !ip.IsLinkLocalUnicast() && !hostnet.IsLocal(ip) {
+			s.LostAddress = ip.String()
+		}
 		s.Heartbeats = append(s.Heartbeats, p.detector.Status()...)
 		s.RejectedSenders = append(s.RejectedSenders, p.detector.RejectedSenders()...)
 		s.DetectorStalls = p.detector.Stalls()
@@ -116,6 +120,7 @@ func toWallClock(s *vipclient.Status, now time.Time) {
 	for i := range s.VIPs {
 		adjust(&s.VIPs[i].Since)
 		adjust(&s.VIPs[i].OwnerSince)
+		adjust(&s.VIPs[i].ForeignAt)
 	}
 	s.OwnerChanges = slices.Clone(s.OwnerChanges)
 	for i := range s.OwnerChanges {

@@ -18,10 +18,18 @@ groups:
         annotations: {summary: "This host knows no owner of {{ $labels.vip }}. Run headgate vip status."}
       - alert: HeadgateVIPNotOnOneHost
         # With ECMP, all healthy hosts have the VIP. A host that is not scraped may be the owner.
-        expr: (sum by (vip) (headgate_vip_active) > 1 unless on (vip) headgate_vip_ecmp == 1) or (sum by (vip) (headgate_vip_active) == 0 unless on () up{job="headgate"} == 0)
+        # The optional label site tells groups apart: see headgate scrape-config --site.
+        expr: >-
+          (sum by (site, vip) (headgate_vip_active) > 1 unless on (site, vip) headgate_vip_ecmp == 1)
+          or (sum by (site, vip) (headgate_vip_active) == 0 unless on (site) up{job="headgate"} == 0)
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $value }} hosts own {{ $labels.vip }}. Run headgate vip status on each host."}
+      - alert: HeadgateVIPConflict
+        expr: headgate_host_conditions{code="VIPConflict"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "A machine outside the group has claimed a VIP, and may get its clients. Run headgate status."}
       - alert: HeadgateVIPHookFailing
         expr: headgate_vip_hook_failing == 1
         for: 1m

@@ -4,6 +4,7 @@ package health
 const (
 	VIPWithoutOwner      Code = "VIPWithoutOwner"
 	VIPNotRouted         Code = "VIPNotRouted"
+	VIPConflict          Code = "VIPConflict"
 	VIPNotEligible       Code = "VIPNotEligible"
 	VIPReleased          Code = "VIPReleased"
 	VIPPending           Code = "VIPPending"
@@ -36,6 +37,11 @@ func addressKinds() []Kind {
 			Code: VIPNotRouted, Severity: Critical, Degrades: true, Topic: TopicVIP,
 			Meaning: "This host should announce a VIP, but no BGP session carries it.",
 			Remedy:  "headgate bgp status",
+		},
+		{
+			Code: VIPConflict, Severity: Warning, Topic: TopicVIP,
+			Meaning: "A machine outside the group, such as a forgotten keepalived, has claimed a VIP of this host in the last 15 minutes.",
+			Remedy:  "ip address  # on the machine with that hardware address; remove the VIP there",
 		},
 		{
 			Code: VIPNotEligible, Severity: Warning, Degrades: true, Topic: TopicVIP,

@@ -8,6 +8,7 @@ const (
 	MemberLinkFailing  Code = "MemberLinkFailing"
 	NoStandby          Code = "NoStandby"
 	HostNameClash      Code = "HostNameClash"
+	HostAddressChanged Code = "HostAddressChanged"
 	GroupTooLarge      Code = "GroupTooLarge"
 	HostsDiffer        Code = "HostsDiffer"
 	CountsNotShared    Code = "CountsNotShared"
@@ -52,6 +53,11 @@ func groupKinds() []Kind {
 			Code: HostNameClash, Severity: Warning, Topic: TopicVIP,
 			Meaning: "Two hosts of the group have the same name.",
 			Remedy:  "headgate gossip status",
+		},
+		{
+			Code: HostAddressChanged, Severity: Warning, Topic: TopicVIP,
+			Meaning: "This host no longer has the IP address with which it joined its group.",
+			Remedy:  "systemctl restart headgate-vip  # after correcting gossip.members",
 		},
 		{
 			Code: GroupTooLarge, Severity: Warning, Topic: TopicVIP,

@@ -75,7 +75,7 @@ type Host struct {
 	BindUDP func(netip.AddrPort) error
 	// Probe returns the MAC address of the machine that has an IP address on the local network. nil sends real probes, which needs
 	// CAP_NET_RAW.
-	Probe func(ctx context.Context, iface string, ip netip.Addr) (net.HardwareAddr, bool, error)
+	Probe func(ctx context.Context, iface string, ip netip.Addr, ignoredMACs ...string) (net.HardwareAddr, bool, error)
 	// Now is the clock; nil is time.Now.
 	Now func() time.Time
 }

@@ -258,11 +258,39 @@ func (c vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPre
 	if isKept {
 		c.ok("%s stays on %s until %s, for the connections that were open when it moved", ip, loopback, until.Format(time.TimeOnly))
 	}
+	if mac := c.findRival(ctx, group, ip, link); mac != nil {
+		c.warn(fmt.Sprintf("take %s off the machine with the hardware address %s, for example by stopping its keepalived", ip, mac),
+			"%s belongs to %s, but another machine answers for it on %s (hardware address %s)", ip, c.ownerOf(group.Name), link.Name, mac)
+		return
+	}
 	if iface, isLocal := c.interfaceByAddress[ip]; isLocal && !isKept {
 		c.checkLocalVIP(group, vipPrefix, iface)
 	} else {
 		c.probeForHolder(ctx, group, ip, link)
 	}
+}
+
+// findRival returns the MAC address of a machine other than the owner that answers for a VIP, or nil.
+func (c vipCheck) findRival(ctx context.Context, group config.VIPGroup, ip netip.Addr, link *net.Interface) net.HardwareAddr {
+	if c.status == nil {
+		return nil
+	}
+	owner := c.ownerOf(group.Name)
+	var expected []string
+	for _, member := range c.status.Members {
+		if string(member.Host) == owner {
+			expected = slices.Clone(member.MACAddresses)
+		}
+	}
+	if len(expected) == 0 && owner != string(c.status.Host) { // A VIP process before 0.6 reports no MAC addresses.
+		return nil
+	}
+	own, _ := net.Interfaces() // By default, Linux answers ARP for a local address on every interface.
+	for _, iface := range own {
+		expected = append(expected, iface.HardwareAddr.String())
+	}
+	mac, _, _ := c.Host.Probe(ctx, link.Name, ip, expected...) // A probe that cannot be sent finds no rival.
+	return mac
 }
 
 // checkLocalVIP checks that this host owns a VIP that is on one of its interfaces.
@@ -356,7 +384,7 @@ func (c vipCheck) findPeerByMAC(ctx context.Context, link *net.Interface, mac ne
 
 // probeAddress sends an ARP probe (RFC 5227 section 2.1.1) or a neighbour solicitation (RFC 4861 section 7.2.2) for ip. It returns the
 // responder's MAC address, and whether any machine responded.
-func probeAddress(ctx context.Context, iface string, ip netip.Addr) (net.HardwareAddr, bool, error) {
+func probeAddress(ctx context.Context, iface string, ip netip.Addr, ignoredMACs ...string) (net.HardwareAddr, bool, error) {
 	log := slog.New(slog.DiscardHandler)
 	if ip.Is6() {
 		ndpLink, err := ndp.Open(iface, log)
@@ -364,6 +392,7 @@ func probeAddress(ctx context.Context, iface string, ip netip.Addr) (net.Hardwar
 			return nil, false, err
 		}
 		defer func() { _ = ndpLink.Close() }()
+		ndpLink.Ignore(ignoredMACs)
 		return ndpLink.Probe(ctx, ip)
 	}
 	arpLink, err := arp.Open(iface, log)
@@ -371,5 +400,6 @@ func probeAddress(ctx context.Context, iface string, ip netip.Addr) (net.Hardwar
 		return nil, false, err
 	}
 	defer func() { _ = arpLink.Close() }()
+	arpLink.Ignore(ignoredMACs)
 	return arpLink.Probe(ctx, ip)
 }

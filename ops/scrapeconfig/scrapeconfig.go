@@ -30,6 +30,8 @@ type Options struct {
 	ClientCertificate bool   // authenticate with a client certificate instead of a token
 	Namespace         string // the namespace of the generated Kubernetes objects
 	Labels            map[string]string
+	// Site is the value of the target label "site", or "" for no such label.
+	Site string
 	// KeepNamespace turns off the rewriting of the label "namespace" in the ingress-nginx compatible metrics.
 	KeepNamespace bool
 }
@@ -187,7 +189,11 @@ func (s *Scrape) PrometheusJob() ([]byte, error) {
 
 // targets returns the static target. All hosts get the label job="headgate", because the alert rules select on it.
 func (s *Scrape) targets() []object {
-	return []object{{"targets": []string{s.address}, "labels": object{"job": "headgate", "instance": s.host}}}
+	labels := object{"job": "headgate", "instance": s.host}
+	if s.options.Site != "" {
+		labels["site"] = s.options.Site
+	}
+	return []object{{"targets": []string{s.address}, "labels": labels}}
 }
 
 // relabelings returns rules that label the nginx_ingress_controller_* metrics as ingress-nginx's ServiceMonitor does, and as its

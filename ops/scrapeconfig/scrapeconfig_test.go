@@ -130,3 +130,10 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestTheSiteIsALabelOfTheTarget(t *testing.T) {
+	got := renderOperatorManifests(t, newTarget(t, "192.0.2.11:9789", "edge1"), Options{Site: "prod"})
+	if !strings.Contains(got, "      job: headgate\n      site: prod\n") {
+		t.Errorf("the target lacks the label:\n%s", got)
+	}
+}

@@ -31,6 +31,7 @@ type Tracker struct {
 	closeOnce sync.Once
 
 	mu            sync.Mutex // guards the fields below
+	ignoredMACs   []string
 	watched       map[netip.Addr]bool
 	pending       map[netip.Addr]Conflict                // the newest undelivered conflict of each address
 	deliveryOrder []netip.Addr                           // oldest claim first; may list addresses that are no longer pending
@@ -65,6 +66,13 @@ func (t *Tracker) Watch(ips []netip.Addr) {
 	t.wakeDelivery()
 }
 
+// Ignore replaces the MAC addresses whose claims are dropped. They have the format of net.HardwareAddr.String.
+func (t *Tracker) Ignore(macs []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ignoredMACs = slices.Clone(macs)
+}
+
 // IsWatched reports whether the address is watched or probed. The caller uses it to skip packets about other addresses.
 func (t *Tracker) IsWatched(ip netip.Addr) bool {
 	t.mu.Lock()
@@ -76,6 +84,9 @@ func (t *Tracker) IsWatched(ip netip.Addr) bool {
 func (t *Tracker) RecordForeignSender(ip netip.Addr, claimant net.HardwareAddr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if slices.Contains(t.ignoredMACs, claimant.String()) {
+		return
+	}
 	claimant = slices.Clone(claimant)
 	for _, response := range t.probes[ip] {
 		select {

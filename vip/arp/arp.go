@@ -111,6 +111,9 @@ func (l *Link) Watch(vips []netip.Addr) { l.tracker.Watch(vips) }
 // sender address and comes from another hardware address (RFC 5227 section 2.4). The caller need not read the channel.
 func (l *Link) Conflicts() <-chan Conflict { return l.tracker.Conflicts() }
 
+// Ignore hides these MAC addresses from Probe and Conflicts.
+func (l *Link) Ignore(macs []string) { l.tracker.Ignore(macs) }
+
 func (l *Link) sendRequest(sender, target netip.Addr) error {
 	sender, target = sender.Unmap(), target.Unmap()
 	if !sender.Is4() || !target.Is4() {

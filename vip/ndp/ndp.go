@@ -201,6 +201,9 @@ func (l *Link) Watch(vips []netip.Addr) { l.tracker.Watch(vips) }
 // solicitation from it, that has another host's hardware address. The caller need not read the channel.
 func (l *Link) Conflicts() <-chan Conflict { return l.tracker.Conflicts() }
 
+// Ignore hides these MAC addresses from Probe and Conflicts.
+func (l *Link) Ignore(macs []string) { l.tracker.Ignore(macs) }
+
 // listen reads messages until the socket is closed, and reports those in which another host claims a watched or probed address.
 func (l *Link) listen() {
 	buffer := make([]byte, messageBytes)

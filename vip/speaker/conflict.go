@@ -207,6 +207,9 @@ func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAdd
 	}
 	vip.conflicts++
 	vip.rivalMAC = bytes.Clone(sender)
+	if peer == nil {
+		vip.foreignMAC, vip.foreignAt = vip.rivalMAC, now
+	}
 	// Do not warn about a member whose process has just crashed. Its kernel keeps the address until the address's lifetime runs out. That
 	// has happened by vip.contestedUntil, the end of the period in which this host expects conflicts.
 	fromCrashedOwner := peer != nil && peer.crashed && now.Before(vip.contestedUntil)

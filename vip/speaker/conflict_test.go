@@ -65,3 +65,21 @@ func TestAHostThatCannotProbeDoesNotTakeOver(t *testing.T) {
 	successor.machine.launchProbe = successor.simulateProbe
 	sim.runUntil("a takeover", time.Second, sim.ownedBy(successor))
 }
+
+func TestAForeignClaimIsReportedAndMovesNothing(t *testing.T) {
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	owner := sim.owner()
+	reportedAfter := func(d time.Duration) string { return owner.machine.snapshot(owner.clock().Add(d)).VIPs[0].ForeignMAC }
+	claim := func(mac net.HardwareAddr) {
+		owner.receiveAnnouncement(Conflict{sim.vips[0].Addresses[0].IP, mac})
+		sim.wantStable(5 * time.Second)
+	}
+	claim(sim.hostAfter(owner).mac)
+	if got := reportedAfter(0); got != "" {
+		t.Errorf("the member %s is reported as foreign", got)
+	}
+	claim(net.HardwareAddr{0xaa, 0, 0, 0, 0, 1})
+	if now, later := reportedAfter(0), reportedAfter(foreignClaimRetention); now != "aa:00:00:00:00:01" || later != "" {
+		t.Errorf("%q is reported now and %q later, want the machine and then nothing", now, later)
+	}
+}

@@ -60,6 +60,9 @@ type VIPStatus struct {
 	Views       []View        `json:"views"`         // one per host, including this host
 	// OwnerSince is when this host first saw Owner.
 	OwnerSince time.Time `json:"ownerSince,omitzero"`
+	// ForeignMAC is a machine outside the group that has recently claimed the VIP while this host owned it, most recently at ForeignAt.
+	ForeignMAC string    `json:"foreign,omitempty"`
+	ForeignAt  time.Time `json:"foreignAt,omitzero"`
 	// Occupied lists addresses that were assigned to the VIP at run time, but are left out because other machines use them.
 	Occupied []Occupied `json:"occupied,omitempty"`
 	// Mode is empty for ARP and NDP. With BGP, either only the owner announces the VIP (ByOwner), or all healthy hosts do, and the routers
@@ -106,6 +109,8 @@ type MemberStatus struct {
 	Draining bool          `json:"draining"`
 	Leaving  bool          `json:"leaving"`
 	Error    string        `json:"error,omitempty"` // why its messages cannot be decoded
+	// MACAddresses are those of the member's interfaces for VIPs.
+	MACAddresses []string `json:"hardware,omitempty"`
 	// ServesBetter is set if the member has an advantage over this host, such as a newer state.
 	ServesBetter bool `json:"servesBetter,omitempty"`
 	// Grade is the health that the member reports, or "down" if it sends no heartbeats. It is omitted for a working member that runs
@@ -153,6 +158,9 @@ func (m *machine) memberStatus(peer *member) MemberStatus {
 	if peer.lastMessage != nil {
 		status.Ready = peer.lastMessage.Ready
 		status.Draining = peer.lastMessage.Draining
+		for _, mac := range peer.lastMessage.MACAddresses {
+			status.MACAddresses = append(status.MACAddresses, mac.String())
+		}
 		status.Leaving = peer.lastMessage.Leaving
 		status.ServesBetter = m.memberServesBetter(peer)
 	}
@@ -194,6 +202,10 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 		Servers:     vip.bgp.servers,
 		Excluded:    vip.bgp.combinedPath.Excluded,
 		Converging:  vip.routersMayStillSend(now),
+	}
+	// The machine may have turned out to be a member whose heartbeats had not arrived yet.
+	if vip.foreignMAC != nil && now.Sub(vip.foreignAt) < foreignClaimRetention && m.memberWithMAC(vip.foreignMAC) == nil {
+		s.ForeignMAC, s.ForeignAt = macString(vip.foreignMAC), vip.foreignAt
 	}
 	if vip.Mode.BGP() && vip.state == Active {
 		s.LacksBGPSession = !vip.bgp.combinedPath.Connected

@@ -86,7 +86,9 @@ type vipState struct {
 	secondOwner            election.Host    // a member that also reports owning the VIP, and should give way
 	conflicts              uint64           // how often another machine has announced the VIP or responded for it
 	rivalMAC               net.HardwareAddr // the other machine in the last conflict
-	conflictLoggedAt       time.Time        // when the last conflict was logged
+	foreignMAC             net.HardwareAddr // the last rival that was no member
+	foreignAt              time.Time
+	conflictLoggedAt       time.Time // when the last conflict was logged
 }
 
 func newVIPState(v VIP) *vipState {
@@ -186,6 +188,9 @@ const (
 	ignoredOfferBackoff = 10 * time.Second
 	// moveRequestLifetime is how long a request for a move is published.
 	moveRequestLifetime = 2 * time.Second
+	// foreignClaimRetention is how long the status shows a claim by a machine outside the group. keepalived, for example, announces an
+	// address only when it takes it.
+	foreignClaimRetention = 15 * time.Minute
 	// conflictLogGap is the shortest time between two log lines about conflicts of one VIP.
 	conflictLogGap = 10 * time.Second
 	// healthTimeout is how long the start waits for the proxy's first health report.

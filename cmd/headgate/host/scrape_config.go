@@ -46,6 +46,7 @@ a Secret with the key token, or with tls.crt and tls.key.
 	flags.StringVar(&f.Namespace, "namespace", "monitoring", "`namespace` of the objects and of the Secret")
 	flags.StringToStringVar(&f.Labels, "label", nil,
 		"label of the objects as `key=value`, for the scrapeConfigSelector of Prometheus; may be given several times")
+	flags.StringVar(&f.Site, "site", "", "`name` for the label site, by which the alerts tell groups apart; the same on all hosts of a group")
 	flags.StringVar(&f.Credentials,
 		"credentials", "headgate-metrics", "`name` of the Secret, or of the files NAME.token, NAME.crt and NAME.key")
 	flags.BoolVar(&f.ClientCertificate, "client-certificate", false, "authenticate with a client certificate instead of a token")

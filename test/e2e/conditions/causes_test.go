@@ -189,6 +189,8 @@ func vipCauses() []cause {
 			h.vip.VIPs[0].Intent = "waits"
 		}},
 		{health.VIPNotRouted, statusAndDoctorFail, func(h *host) { h.vip.VIPs[0].LacksBGPSession = true }},
+		{health.VIPConflict, noFailure, func(h *host) { h.vip.VIPs[0].ForeignMAC = "aa:00:00:00:00:01" }},
+		{health.HostAddressChanged, noFailure, func(h *host) { h.vip.LostAddress = "192.0.2.11" }},
 		{health.VIPNotEligible, statusFails, func(h *host) { h.vip.VIPs[0].Obstacle = "eth0 is down" }},
 		{health.VIPReleased, noFailure, func(h *host) {
 			h.vip.VIPs[0].Released = true

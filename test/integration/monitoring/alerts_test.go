@@ -41,6 +41,7 @@ var alertScenarios = map[string][]alertCase{
 		{"", `headgate_host_grade{grade="current"} 1; headgate_host_grade{grade="stale"} 0`},
 		{"", `up{job="headgate"} 1; up{job="other"} 0; headgate_unit_up{unit="vip"} 1`},
 		{"", `headgate_vip_active{instance="a",vip="web"} 1; headgate_vip_active{instance="b",vip="web"} 0`},
+		{"", `headgate_vip_active{site="prod",vip="control-plane"} 1; headgate_vip_active{site="test",vip="control-plane"} 1`},
 		// With ECMP, a VIP is meant to be active on several hosts.
 		{
 			"",
@@ -65,7 +66,12 @@ var alertScenarios = map[string][]alertCase{
 	},
 	// No scraped host has the VIP. The unscraped host a may own it, so VIPNotOnOneHost must not fire.
 	"the owner is not scraped": {{"HostNotScraped", `up{job="headgate",instance="a"} 0; headgate_vip_active{instance="b",vip="web"} 0`}},
+	"one site does not excuse another": {
+		{"HostNotScraped", `up{job="headgate",site="test"} 0; headgate_vip_active{site="test",vip="web"} 1`},
+		{"VIPNotOnOneHost", `headgate_vip_active{site="prod",vip="web"} 0`},
+	},
 	"all is wrong": {
+		{"VIPConflict", `headgate_host_conditions{code="VIPConflict"} 1`},
 		{"UnitDown", `headgate_unit_up{unit="vip"} 0; headgate_unit_up{unit="proxy"} 0`},
 		{"VIPWithoutOwner", `headgate_vip_owned 0`},
 		{

@@ -57,6 +57,8 @@ func TestVIP(t *testing.T) {
 		{"one way lost", testOneWayCut},
 		{"loss and duplicates", testFrameLossAndDuplicates},
 		{"two hosts of one name", testDuplicateHostName},
+		{"a clone of the owner", testCloneOfTheOwner},
+		{"a host gets another address", testHostAddressChanges},
 		{"wrong key", testWrongGossipKey},
 		{"damaged key file", testDamagedKeyFile},
 		{"key rotation interrupted", testKeyRotationInterrupted},
