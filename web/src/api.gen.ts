@@ -1721,6 +1721,7 @@ export interface ProcessStatus {
   detectors: DetectMemberStatus[] | null;
   strangers: DetectStranger[] | null;
   gossip?: GossipStatus;
+  lostAddress?: string;
   flows: ProcessFlow[] | null;
   detectorStalls: number;
   counts: ProcessCount[] | null;
@@ -1964,6 +1965,7 @@ export interface SpeakerMemberStatus {
   draining: boolean;
   leaving: boolean;
   error?: string;
+  hardware?: string[];
   servesBetter?: boolean;
   grade?: GradeAssessment;
 }
@@ -2021,6 +2023,8 @@ export interface SpeakerVIPStatus {
   becameActive: number;
   views: SpeakerView[] | null;
   ownerSince?: string;
+  foreign?: string;
+  foreignAt?: string;
   occupied?: SpeakerOccupied[];
   mode?: string;
   servers?: SpeakerServer[];
