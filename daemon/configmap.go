@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -35,7 +36,7 @@ type configMapState struct {
 	inputs *snapshot.Snapshot
 	// configMapsToWatch lists the ConfigMaps to watch, whether or not they exist.
 	configMapsToWatch []snapshot.Key
-	// valuesAreLost is set while the ConfigMap's values are unknown, because the copy on disk is damaged.
+	// valuesAreLost is set while the ConfigMap's values are unknown, because the copy on disk is damaged or missing.
 	valuesAreLost bool
 }
 
@@ -69,7 +70,9 @@ func (ct *configTranslator) restore(file config.Config, lastKnown configmap.Kept
 // initialConfig returns the configuration that applies until the cluster has been read.
 func (ct *configTranslator) initialConfig(ctx context.Context) *activeConfig {
 	lastKnown, err := configmap.Load(ct.env.config)
-	if err != nil {
+	_, appliedErr := os.Stat(ct.env.paths.AppliedConf)
+	isNewHost := errors.Is(err, configmap.ErrNotStored) && appliedErr != nil
+	if err != nil && !isNewHost {
 		ct.env.log.Warn("the last values of the ConfigMap are lost: nothing is applied until it is read", "err", err)
 	}
 	active := ct.restore(ct.env.config, lastKnown, ct.loadIncludesAtStart(ctx, lastKnown))

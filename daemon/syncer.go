@@ -124,7 +124,7 @@ func (sy *syncer) configure(loopConfig *reconcile.Config, active *activeConfig, 
 	builder.configMap = active.configMap
 	builder.options = active.options
 	loopConfig.Adapt = sy.followConfigMap(active, builder) // applies the ingress-nginx ConfigMap before each build
-	// If the saved copy of the ConfigMap is damaged, its access restrictions are unknown. nginx must not serve the routes from disk then.
+	// If the saved copy of the ConfigMap is lost, its access restrictions are unknown. nginx must not serve the routes from disk then.
 	loopConfig.StartWithoutListeners = active.configMap.valuesAreLost
 	// active.included holds the administrator's files with custom nginx directives. After the first successful pass, nginx has run with them,
 	// so save them as the last good versions.

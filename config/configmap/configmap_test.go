@@ -1,6 +1,7 @@
 package configmap
 
 import (
+	"errors"
 	"os"
 	"reflect"
 	"slices"
@@ -225,6 +226,9 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 	readable := snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: data{"block-cidrs": "::1"}},
 		&snapshot.ConfigMap{Meta: tcp, Data: data{"25": "a/b:25"}})
 	first := Apply(c, readable, Kept{}, nil)
+	if _, err := Load(c); !errors.Is(err, ErrNotStored) {
+		t.Errorf("a missing file gives %v", err)
+	}
 	if err := first.Kept.Save(c.StateDir); err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,8 @@
 package configmap
 
 import (
+	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 
@@ -32,12 +34,18 @@ type Kept struct {
 // File returns the path at which the daemon stores the last good values.
 func File(stateDir string) string { return filepath.Join(stateDir, "configmap.json") }
 
-// Load reads the stored values from c.StateDir. It returns the zero value if there is no file, or if c names no ConfigMap.
+// ErrNotStored is normal on a new host. A host with stored routes must not serve them, because the values may have restricted access.
+var ErrNotStored = errors.New("the values of the ConfigMap are not stored")
+
+// Load reads the stored values from c.StateDir. It returns ErrNotStored if c takes settings from a ConfigMap, and there is no file.
 func Load(c config.Config) (Kept, error) {
 	if len(c.ConfigMaps()) == 0 {
 		return Kept{}, nil
 	}
 	stored, err := statefile.Read(File(c.StateDir), statefile.JSON[*Kept])
+	if stored == nil && err == nil && len(c.SettingsConfigMaps()) > 0 {
+		err = fmt.Errorf("%s: %w", File(c.StateDir), ErrNotStored)
+	}
 	if stored == nil || err != nil {
 		return Kept{}, err
 	}

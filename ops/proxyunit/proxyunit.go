@@ -153,6 +153,9 @@ func (p *Proxy) installLastApplied(
 	included, includesErr := includes.Load(p.paths.Includes)
 	renderInput.Layout.Includes = included
 	nginxConf, everApplied, err := reconcile.LastApplied(renderInput)
+	if !everApplied && errors.Is(configMapErr, configmap.ErrNotStored) {
+		configMapErr = nil
+	}
 	// Fail closed if the saved ConfigMap or the included files cannot be read, because they may restrict access.
 	err = errors.Join(err, configMapErr, includesErr)
 	if err == nil {

@@ -60,14 +60,19 @@ func TestIngressNginxConfigMapIsReadFromCluster(t *testing.T) {
 	// nginx can respond before the daemon has finished starting. Wait for the daemon, because the test's cleanup expects a clean shutdown.
 	awaitCommandOutput("serving the last known good state", "status")
 
-	// Reboot once more, with the saved copy of the ConfigMap damaged. The block list is now unknown, so the host must fail closed.
-	g.stop()
-	product.Replace(t, configmap.File(g.StateDir), "{damaged")
-	product.Must(t, os.RemoveAll(g.RuntimeDir))
-	g.Start()
-	g.Await(t, "nginx runs", func(s admin.Status) bool { return s.Proxy.Reachable })
-	if got, err := g.get("http://any.test/"); err == nil {
-		t.Errorf("a client that the ConfigMap blocks gets the status %d", got.Status)
+	// Without a usable copy of the ConfigMap, the block list is unknown, so the host must fail closed.
+	for _, loseCopy := range []func(){
+		func() { product.Must(t, os.Remove(configmap.File(g.StateDir))) },
+		func() { product.Replace(t, configmap.File(g.StateDir), "{damaged") },
+	} {
+		g.stop()
+		loseCopy()
+		product.Must(t, os.RemoveAll(g.RuntimeDir))
+		g.Start()
+		g.Await(t, "nginx runs", func(s admin.Status) bool { return s.Proxy.Reachable })
+		if got, err := g.get("http://any.test/"); err == nil {
+			t.Errorf("a client that the ConfigMap blocks gets the status %d", got.Status)
+		}
 	}
 }
 
