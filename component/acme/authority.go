@@ -17,6 +17,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
+	"headgate/internal/hostca"
 	"headgate/internal/retry"
 	"headgate/internal/textfile"
 	"headgate/internal/wakeup"
@@ -64,7 +65,7 @@ func newAuthority(cfg Config) *authority {
 	client := &acme.Client{
 		Directory:    cfg.Directory(),
 		UserAgent:    cfg.UserAgent,
-		HTTPClient:   &http.Client{Transport: observingTransport{transport}, Timeout: requestTimeout},
+		HTTPClient:   &http.Client{Transport: observingTransport{&hostca.Transport{Base: transport}}, Timeout: requestTimeout},
 		PollInterval: orderPollPeriod,
 		Logger:       slog.New(debugOnly{cfg.Log.Handler()}), // lowers the library's messages to the debug level
 	}
@@ -216,7 +217,7 @@ func withRetryHints(ctx context.Context) (context.Context, *retryHints) {
 
 // observingTransport fills in the retryHints of a request's context. It also passes the response to the context's stallWatch, which
 // detects orders that make no progress.
-type observingTransport struct{ *http.Transport }
+type observingTransport struct{ *hostca.Transport }
 
 func (t observingTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := t.Transport.RoundTrip(request)

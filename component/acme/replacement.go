@@ -1,6 +1,7 @@
 package acme
 
 import (
+	"cmp"
 	"crypto/x509"
 	"encoding/pem"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"headgate/component/acme/replica"
 	"headgate/config"
 	"headgate/gateway/pki"
+	"headgate/internal/hostca"
 )
 
 // This file decides when a new certificate replaces the stored certificate of a host name. The name's record holds a single
@@ -43,7 +45,7 @@ func (m *Manager) isPubliclyTrusted(chain []byte, now time.Time) bool {
 	}
 	intermediates := x509.NewCertPool()
 	intermediates.AppendCertsFromPEM(rest)
-	_, err = leaf.Verify(x509.VerifyOptions{Roots: m.publicRoots, Intermediates: intermediates, CurrentTime: now})
+	_, err = leaf.Verify(x509.VerifyOptions{Roots: cmp.Or(m.publicRoots, hostca.Pool()), Intermediates: intermediates, CurrentTime: now})
 	return err == nil
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"headgate/config"
 	"headgate/internal/grace"
+	"headgate/internal/hostca"
 )
 
 const (
@@ -56,7 +57,8 @@ func New(settings config.ACMEDNS, resolver Resolver, log *slog.Logger) *Client {
 	case settings.RFC2136.Server != "":
 		c.provider = rfc2136(settings.RFC2136)
 	case settings.CloudflareTokenFile != "":
-		c.provider = cloudflareAPI{tokenFile: settings.CloudflareTokenFile, client: &http.Client{Timeout: changeTimeout}}
+		transport := &hostca.Transport{Base: http.DefaultTransport.(*http.Transport).Clone()}
+		c.provider = cloudflareAPI{tokenFile: settings.CloudflareTokenFile, client: &http.Client{Transport: transport, Timeout: changeTimeout}}
 	case settings.AcmeSh.Provider != "":
 		c.provider = NewAcmeSh(settings.AcmeSh, log)
 	case settings.Hook != "":

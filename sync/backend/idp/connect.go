@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/internal/hostca"
 )
 
 const (
@@ -37,6 +38,8 @@ func (a *fetchAttempt) newTransport(ctx context.Context, u provider.URL) (*http.
 	if a.settings.CA != nil {
 		tlsConfig.RootCAs = x509.NewCertPool()
 		tlsConfig.RootCAs.AppendCertsFromPEM(a.settings.CA)
+	} else if server.TLS {
+		tlsConfig.RootCAs = hostca.Pool()
 	}
 	transport := &http.Transport{
 		// Use our own ctx, because the context that net/http passes to a dial is not cancelled with the request.

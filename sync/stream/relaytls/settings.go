@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"headgate/internal/certchain"
+	"headgate/internal/hostca"
 )
 
 // Settings configures one TLS connection of `headgate stream tls`, the child process that encrypts and decrypts for the stream process. If
@@ -81,9 +82,8 @@ func (p *Peer) tlsConfig() (*tls.Config, error) {
 		// Always present this certificate, even if its CA is not among those that the backend lists as acceptable.
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &clientCert, nil }
 	}
-	if len(p.DNSNames)+len(p.URIs) > 0 {
-		// The built-in verification can only check the name that was sent as SNI. Turn it off, and let p.verify check both the chain and the
-		// names.
+	if len(p.DNSNames)+len(p.URIs) > 0 || p.SystemCA {
+		// The built-in verification can only check the name that was sent as SNI, and only against CAs that never change.
 		c.InsecureSkipVerify = true
 		c.VerifyConnection = func(s tls.ConnectionState) error { return p.verify(s.PeerCertificates, c.RootCAs) }
 	}
@@ -93,10 +93,16 @@ func (p *Peer) tlsConfig() (*tls.Config, error) {
 // verify checks the backend's certificate chain and its subject alternative names. On the client side, crypto/tls guarantees that the
 // chain is not empty.
 func (p *Peer) verify(chain []*x509.Certificate, roots *x509.CertPool) error {
+	if p.SystemCA {
+		roots = hostca.Pool()
+	}
 	if err := certchain.Verify(chain, x509.VerifyOptions{Roots: roots}); err != nil {
 		return err
 	}
 	leaf := chain[0]
+	if len(p.DNSNames)+len(p.URIs) == 0 {
+		return leaf.VerifyHostname(p.Name)
+	}
 	hasDNSName := slices.ContainsFunc(p.DNSNames, func(name string) bool { return matchesDNSName(leaf, name) })
 	hasURI := slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return slices.Contains(p.URIs, u.String()) })
 	if hasDNSName || hasURI {

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"headgate/config"
+	"headgate/internal/hostca"
 	"headgate/internal/textfile"
 )
 
@@ -49,7 +50,7 @@ func (e *statusError) retryable() bool {
 // sender posts encoded spans to the OTLP receiver. It is not safe for concurrent use.
 type sender struct {
 	userAgent  string
-	transport  *http.Transport
+	transport  *hostca.Transport
 	caPEM      []byte // the CA certificates with which transport was built
 	gzipWriter *gzip.Writer
 }
@@ -84,10 +85,10 @@ func (s *sender) updateTransport(caFile string) (err error) {
 	}
 	s.close()
 	s.caPEM = pem
-	s.transport = &http.Transport{
+	s.transport = &hostca.Transport{Base: &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12},
 		TLSHandshakeTimeout: sendTimeout, IdleConnTimeout: 30 * time.Second, MaxConnsPerHost: 2,
-	}
+	}}
 	return nil
 }
 
