@@ -33,8 +33,8 @@ return function(settings)
     -- These paths are derived from a configured path by replacing its file name.
     config.calls_socket = settings.retry_socket and settings.retry_socket:gsub("[^/]+$", "calls.sock")
     config.countries = settings.state_log and settings.state_log:gsub("[^/]+$", "countries")
-    -- The quota files go under bodies/, because the proxy's systemd unit may write to that part of the state directory.
-    config.quota_folder = settings.state_log and settings.state_log:gsub("[^/]+$", "bodies/quotas")
+    -- The workers' files go under bodies/, because the proxy's systemd unit may write to that part of the state directory.
+    config.saved_folder = settings.state_log and settings.state_log:gsub("[^/]+$", "bodies")
     -- Convert these lists to sets, for fast lookups. Each list holds names of profiles, which are nginx locations with their own proxy
     -- settings. init/config.lua says what the profiles of each list have in common.
     local sets = { "profiles", "streaming", "own_headers", "streamed_copies", "wide_copies" }

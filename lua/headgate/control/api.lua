@@ -144,7 +144,7 @@ function _M.new(deps)
         ["GET /v1/stalls"] = get_stalls,
         ["PUT /v1/challenges"] = acme.handler(deps, http), -- replaces the tokens of ACME challenges
         ["GET /v1/resources"] = function() return send_json(200, deps.resources()) end,
-        ["GET /v1/files"] = function() return send_json(200, loaded_files.report()) end, -- the loaded programs and libraries
+        ["GET /v1/files"] = function() return send_json(200, loaded_files.report(deps.changed_authorities())) end,
         ["GET /v1/cluster"] = get_cluster,
         -- Each of these calls returns the entries of a queue and removes them from it, which is why the method is POST.
         ["POST /v1/traffic"] = outbox.handler(ngx, deps.traffic),

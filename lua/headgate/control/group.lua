@@ -27,6 +27,7 @@ local DEFAULT_HOST_COUNT = 2 -- the sender and this host
 --   group.dict: the shared dict that holds the TLS ticket keys
 --   group.quotas: the quota counts of all hosts, which are stored in files, or nil
 --   stores: open(name, namespace) returns a key-value store, with a size limit for each Kubernetes namespace
+--   saved_bindings: the client IP bindings on disk, or nil
 -- @tparam table http read_body(), send_json(status, value) and send_error(status, error code, details)
 function _M.new(deps, http)
     local ngx, ticket_dict, quotas = deps.ngx, deps.group.dict, deps.group.quotas
@@ -86,6 +87,9 @@ function _M.new(deps, http)
             elseif kind == records.BINDING then -- session affinity: binds a client IP to an endpoint
                 local endpoint, ttl_seconds = text, number1
                 client_address.bind(shared.headgate_clients, key, endpoint, ttl_seconds, deps.now())
+                if deps.saved_bindings then
+                    deps.saved_bindings.save(key, endpoint, ttl_seconds)
+                end
             end
             processed = processed + 1
             if processed % RECORDS_PER_YIELD == 0 then

@@ -44,9 +44,10 @@ local function binaries()
     return replaced
 end
 
---- @treturn table the body of the response
-function _M.report()
-    return { binaries = binaries(), luaLibraries = lua_libraries }
+--- @tparam table authorities for each path of the host's CAs, true if it has changed since a worker loaded it
+-- @treturn table the body of the response
+function _M.report(authorities)
+    return { binaries = binaries(), luaLibraries = lua_libraries, authorities = authorities }
 end
 
 return _M

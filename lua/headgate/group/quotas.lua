@@ -19,11 +19,7 @@ local C, sub = ffi.C, string.sub
 local _M = {}
 local mt = { __index = _M }
 
--- headgate_glob_result is libc's glob_t. Only its first two fields are read; `rest` reserves room for the others.
 pcall(ffi.cdef, [[
-typedef struct { size_t count; const char **paths; void *rest[14]; } headgate_glob_result;
-int headgate_glob(const char *pattern, int flags, void *on_error, headgate_glob_result *) asm("glob");
-void headgate_globfree(headgate_glob_result *) asm("globfree");
 int headgate_symlink(const char *target, const char *path) asm("symlink");
 long headgate_readlink(const char *path, char *to, size_t n) asm("readlink");
 ]])
@@ -121,21 +117,15 @@ end
 --- Return the name of the first NAME.HOST_ID file, in alphabetical order, that is min_name or comes after it. Skip the files of the hosts
 -- whose ID occurs in the string excluded_host_ids.
 local function first_file(self, min_name, excluded_host_ids)
-    local matches = ffi.new("headgate_glob_result")
     local first
-    local no_flags, plain_text = 0, true
-    if C.headgate_glob(self.files.folder .. "/*.*.*", no_flags, nil, matches) == 0 then
-        for i = 0, tonumber(matches.count) - 1 do
-            local file = ffi.string(matches.paths[i]):match("[^/]*$") -- without the folder
-            local _, host_id = file:match(HOST_FILE_PATTERN)
-            local qualifies = host_id and file >= min_name and not excluded_host_ids:find(host_id, 1, plain_text)
-            local is_earlier = not first or file < first
-            if qualifies and is_earlier then
-                first = file
-            end
+    local plain_text = true
+    for _, file in ipairs(self.files:names()) do
+        local _, host_id = file:match(HOST_FILE_PATTERN)
+        local qualifies = host_id and file >= min_name and not excluded_host_ids:find(host_id, 1, plain_text)
+        if qualifies and (not first or file < first) then
+            first = file
         end
     end
-    C.headgate_globfree(matches)
     return first
 end
 

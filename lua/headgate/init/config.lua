@@ -50,7 +50,7 @@ local _M = {
     acme = false, acme_socket = nil, -- for serving ACME challenges (acme.lua)
     ticket_seconds = nil, -- the TLS session lifetime, if the edge hosts share their ticket keys
     calls_socket = nil, -- the internal socket for HTTP calls made from Lua (calls.lua)
-    quota_folder = nil, -- where quota counters are stored (shared/quota_files.lua)
+    saved_folder = nil, -- where quotas, logouts and client IP bindings are stored
     retry_socket = nil, -- the internal socket for retries (spare_try.lua)
 }
 

@@ -4,7 +4,7 @@
 -- without nginx. Two folders connect those modules to each other and to nginx:
 --
 --   parts/   creates the long-lived objects. A part uses only the ones before it in this order:
---            core, certificates, balancing, routing, telemetry, filtering, overload, resources.
+--            core, saved, certificates, balancing, routing, telemetry, filtering, overload, resources.
 --   phases/  builds the handlers of nginx's phases from those objects.
 --
 -- nginx's master process loads all of this at each start and reload, and the workers inherit it.

@@ -38,6 +38,9 @@ local RECOUNT_MAX_AGE = 0.05
 local CONNECTIONS_PER_REQUEST = 2 -- one to the client and one to the backend
 local MIN_FREE_CONNECTIONS = 4 -- always kept free, even in a worker so small that REFUSE_ALL_FROM would leave fewer
 local NO_USAGE = { total = 0, waiting = 0 }
+local CLOSE_ACCOUNTS_SECONDS = 60
+-- An idle connection keeps the mark of its last request, so a later census can find the ID of a closed account. IDs are never reused.
+local CLOSED_ACCOUNT = { service = "(deleted)", namespace = "" }
 
 --- Find the client IP that holds more than half of an account's connections. Trusted proxies do not count.
 local function dominant_client(usage, is_trusted)
@@ -91,7 +94,11 @@ function _M.new(deps)
     local self = {}
     -- Set by start(): the worker's connection table, its size, and the number of busy connections from which requests may be refused.
     local connections, capacity, pressure_from
-    local account_holders = {} -- by account ID, whose account it is, such as { service = "shop/web", namespace = "shop" }
+    -- By account ID, whose account it is, such as { service = "shop/web", namespace = "shop" }.
+    local account_holders = setmetatable({}, { __index = function() return CLOSED_ACCOUNT end })
+    local last_account_id = 0
+    local account_indexes = {}
+    local closed_accounts_at = deps.now()
     local census
 
     --- Return the cached census, or take a new census if the cached one is outdated.
@@ -206,13 +213,15 @@ function _M.new(deps)
     local function new_admission_check()
         local account_id_by_upstream = {}
         local account_id_by_service = {}
+        table.insert(account_indexes, { by_upstream = account_id_by_upstream, by_service = account_id_by_service })
 
         local function open_account(upstream_id)
             -- An upstream ID such as "shop/web/80" belongs to the Service "shop/web" in the namespace "shop".
             local service = upstream_id:match("^[^/]*/[^/]*") or upstream_id
             if not account_id_by_service[service] then
-                table.insert(account_holders, { service = service, namespace = upstream_id:match("^[^/]*") })
-                account_id_by_service[service] = #account_holders
+                last_account_id = last_account_id + 1
+                account_holders[last_account_id] = { service = service, namespace = upstream_id:match("^[^/]*") }
+                account_id_by_service[service] = last_account_id
             end
             account_id_by_upstream[upstream_id] = account_id_by_service[service]
             return account_id_by_upstream[upstream_id]
@@ -238,6 +247,29 @@ function _M.new(deps)
     -- response from the cache.
     self.admit_to_filters = new_admission_check()
     self.admit_to_backend = new_admission_check()
+
+    --- Close the accounts of deleted Services that hold no connection. This does its work at most once a minute.
+    function self.close_unused_accounts(has_upstream)
+        if deps.now() - closed_accounts_at < CLOSE_ACCOUNTS_SECONDS then
+            return
+        end
+        closed_accounts_at = deps.now()
+        for _, index in ipairs(account_indexes) do
+            local in_use = {}
+            for upstream_id, account_id in pairs(index.by_upstream) do
+                if has_upstream(upstream_id) or recent_census(RECOUNT_MAX_AGE).accounts[account_id] then
+                    in_use[account_id] = true
+                else
+                    index.by_upstream[upstream_id] = nil
+                end
+            end
+            for service, account_id in pairs(index.by_service) do
+                if not in_use[account_id] then
+                    index.by_service[service], account_holders[account_id] = nil, nil
+                end
+            end
+        end
+    end
 
     --- @tparam table worker_connections see ffi/worker_connections.lua
     function self.start(worker_connections)

@@ -1,6 +1,6 @@
 --- Stores the counters of request quotas in files, which the workers read and write under flock(2). Counts therefore stay exact
 -- across reloads and restarts, even while two nginx instances run, and do not depend on the daemon. As with the access log,
--- a write only goes to the page cache.
+-- a write only goes to the page cache. With get() and put(), a slot holds any positive 32-bit number in place of a count.
 --
 -- A file is a hash table with three levels, of 128, 2048 and 32768 buckets. A bucket has 32 slots, and a slot holds the count of one key,
 -- such as the digest of a user's name. A key maps to one bucket in each level. It goes to the first level if its bucket there has room,
@@ -10,6 +10,7 @@
 -- releases read these files, so the layout must not change.
 local ffi = require "ffi"
 
+local glob = require "headgate.ffi.glob"
 local new_array = require "headgate.ffi.array"
 
 local C = ffi.C
@@ -28,14 +29,18 @@ int headgate_quota_close(int fd) asm("close");
 int headgate_quota_flock(int fd, int operation) asm("flock");
 long headgate_quota_read(int fd, void *to, size_t n, long offset) asm("pread");
 long headgate_quota_write(int fd, const void *from, size_t n, long offset) asm("pwrite");
+typedef struct { uint64_t head[2]; uint32_t links, rest[59]; } headgate_quota_statx;
+int headgate_quota_stat(int fd, const char *path, int flags, unsigned mask, headgate_quota_statx *) asm("statx");
 const char *headgate_quota_error(int number) asm("strerror");
 ]])
 
 -- Constants from Linux's fcntl.h, sys/file.h and errno.h.
 local RDWR_CREAT_CLOEXEC = 0x80042 -- O_RDWR | O_CREAT | O_CLOEXEC
+local RDWR_CLOEXEC, RDONLY_CLOEXEC = 0x80002, 0x80000
+local AT_EMPTY_PATH, STATX_NLINK = 0x1000, 4
 local LOCK_EX = 2
 local LOCK_UN = 8
-local EINTR = 4
+local ENOENT, EINTR, EACCES, ENOTDIR, EROFS = 2, 4, 13, 20, 30
 local FILE_MODE, FOLDER_MODE = tonumber("600", 8), tonumber("700", 8)
 
 local SLOTS_PER_BUCKET = 32
@@ -55,7 +60,8 @@ local SCAN_BYTES = 512 * 1024 -- one call of scan() reads this much of a file
 -- Scratch memory that all calls reuse: the bucket that was last read, and the slot that is being written.
 local bucket = new_array("headgate_quota[?]", SLOTS_PER_BUCKET)
 local new_slot = ffi.new("headgate_quota")
--- The 16-byte key that update() is working on, as four 32-bit words. Words 0 and 1 are stored in the slot, as key_high and key_low. Word 2
+local file_status = ffi.new("headgate_quota_statx")
+-- The 16-byte key that is being looked up, as four 32-bit words. Words 0 and 1 are stored in the slot, as key_high and key_low. Word 2
 -- selects the key's bucket in each level. Word 3 is not used.
 local key_words = ffi.new("uint32_t[4]")
 
@@ -76,8 +82,8 @@ local function errno_message(self, operation, name)
     return operation .. " " .. self.folder .. "/" .. name .. ": " .. reason
 end
 
--- Return the descriptor of a file, which is created if necessary. Returns nil and leaves errno set if that fails.
-local function open(self, name, now)
+-- Return the descriptor of a file. Returns nil and leaves errno set if that fails.
+local function open(self, name, flags, now)
     local is_time_to_reopen = math.abs(now - self.closed_all_at) >= OPEN_SECONDS -- abs, because the clock may have been set back
     if is_time_to_reopen or self.open_count >= MAX_OPEN_FILES then
         for _, fd in pairs(self.files) do
@@ -89,8 +95,14 @@ local function open(self, name, now)
     end
     local fd = self.files[name]
     if not fd then
-        C.headgate_quota_mkdir(self.folder, FOLDER_MODE) -- The result is ignored: without the folder, opening the file fails below.
-        fd = C.headgate_quota_open(self.folder .. "/" .. name, RDWR_CREAT_CLOEXEC, FILE_MODE)
+        if flags == RDWR_CREAT_CLOEXEC then
+            C.headgate_quota_mkdir(self.folder, FOLDER_MODE) -- The result is ignored: without the folder, opening the file fails below.
+        end
+        local path = self.folder .. "/" .. name
+        fd = C.headgate_quota_open(path, flags, FILE_MODE)
+        if fd < 0 and flags == RDWR_CLOEXEC and ffi.errno() == EROFS then
+            fd = C.headgate_quota_open(path, RDONLY_CLOEXEC, 0)
+        end
         if fd < 0 then
             return nil
         end
@@ -109,9 +121,9 @@ local function lock(fd)
     return true
 end
 
---- Find the slot of the key that update() has copied into key_words. A key that is in none of its three buckets is new, and gets the first
+--- Find the slot of the key in key_words. A key that is in none of its three buckets is new, and gets the first
 -- free slot. If no slot is free, it gets the slot with the lowest count.
--- @tparam number period_end the end of the current quota period, in Unix seconds
+-- @tparam number|nil period_end the end of the current quota period, in Unix seconds; nil accepts any period that has not ended
 -- @treturn number|nil the slot's offset in the file; nil if the file cannot be read
 -- @treturn number the key's count in the current period; 0 for a new key
 -- @treturn boolean whether using the slot evicts another key
@@ -119,6 +131,7 @@ local function find_slot(self, fd, period_end, now)
     local first_bucket = 0 -- the number of the current level's first bucket, counted from the start of the file
     local best_offset = 0 -- the best slot so far for a new key
     local lowest_count = math.huge
+    local latest_end = period_end and now + LONGEST_PERIOD or math.huge
     for _, bucket_count in ipairs(self.levels) do
         -- Read the key's bucket of this level into the scratch array `bucket`.
         local bucket_offset = (first_bucket + key_words[2] % bucket_count) * BUCKET_BYTES
@@ -130,12 +143,13 @@ local function find_slot(self, fd, period_end, now)
             local slot = bucket[i]
             if slot.key_high == key_words[0] and slot.key_low == key_words[1] then
                 -- This is the key's slot. A count from another period does not apply.
-                local own_count = slot.period_end == period_end and slot.count or 0
+                local applies = slot.period_end == period_end or not period_end and slot.period_end > now
+                local own_count = applies and slot.count or 0
                 return bucket_offset + i * SLOT_BYTES, own_count, false
             end
             -- The slot is empty or belongs to another key. A slot whose period is over is free. Treat its count as 0, so that the search
             -- for the lowest count prefers it to every slot that is in use.
-            local period_is_running = slot.period_end > now and slot.period_end <= now + LONGEST_PERIOD
+            local period_is_running = slot.period_end > now and slot.period_end <= latest_end
             local count = period_is_running and slot.count or 0
             if count < lowest_count then
                 best_offset = bucket_offset + i * SLOT_BYTES
@@ -151,6 +165,39 @@ local function find_slot(self, fd, period_end, now)
     end
     local evicts_other_key = lowest_count > 0
     return best_offset, 0, evicts_other_key
+end
+
+local function close(self, name)
+    C.headgate_quota_close(self.files[name])
+    self.files[name] = nil
+    self.open_count = self.open_count - 1
+end
+
+local function is_unlinked(fd)
+    return C.headgate_quota_stat(fd, "", AT_EMPTY_PATH, STATX_NLINK, file_status) == 0 and file_status.links == 0
+end
+
+--- Lock a file, and return its descriptor followed by the results of find_slot. Returns nil and leaves errno set if it cannot be opened.
+local function lock_slot(self, name, flags, key, period_end, now)
+    local fd = open(self, name, flags, now)
+    if not fd or not lock(fd) then
+        return nil
+    end
+    ffi.copy(key_words, key, KEY_BYTES)
+    local offset, count, evicts = find_slot(self, fd, period_end, now)
+    -- Another worker may have removed the file. It had no live slot then, so only a miss needs this system call.
+    if offset and count == 0 and is_unlinked(fd) then
+        close(self, name)
+        return lock_slot(self, name, flags, key, period_end, now)
+    end
+    return fd, offset, count, evicts
+end
+
+local function write_slot(fd, offset, count, period_end)
+    new_slot.key_high, new_slot.key_low = key_words[0], key_words[1]
+    new_slot.period_end = period_end
+    new_slot.count = count
+    return C.headgate_quota_write(fd, new_slot, SLOT_BYTES, offset) == SLOT_BYTES
 end
 
 -- Return the new count for add(), or false to leave the count unchanged. A count does not rise once it has reached quota.requests, and does
@@ -174,12 +221,10 @@ end
 -- @tparam function next_count add_within_quota or raise_to_minimum
 -- @tparam number operand the second argument for next_count: the change, or the minimum
 local function update(self, quota, key, next_count, operand, now)
-    local fd = open(self, quota.file, now)
-    if not fd or not lock(fd) then
+    local fd, offset, count, evicts = lock_slot(self, quota.file, RDWR_CREAT_CLOEXEC, key, quota.ends, now)
+    if not fd then
         return 0, errno_message(self, "open", quota.file)
     end
-    ffi.copy(key_words, key, KEY_BYTES)
-    local offset, count, evicts = find_slot(self, fd, quota.ends, now)
     local new_count = false
     local err
     if offset then
@@ -187,13 +232,8 @@ local function update(self, quota, key, next_count, operand, now)
     else
         err = errno_message(self, "read", quota.file)
     end
-    if new_count then
-        new_slot.key_high, new_slot.key_low = key_words[0], key_words[1]
-        new_slot.period_end = quota.ends
-        new_slot.count = new_count
-        if C.headgate_quota_write(fd, new_slot, SLOT_BYTES, offset) ~= SLOT_BYTES then
-            err = errno_message(self, "write", quota.file)
-        end
+    if new_count and not write_slot(fd, offset, new_count, quota.ends) then
+        err = errno_message(self, "write", quota.file)
     end
     C.headgate_quota_flock(fd, LOCK_UN)
     return count, err, new_count and evicts -- Another key was only evicted if the slot was written.
@@ -219,11 +259,86 @@ function _M:raise(quota, key, minimum, now)
     return update(self, quota, key, raise_to_minimum, minimum, now)
 end
 
+--- Return the number that put() has stored. The result is nil if there is none, and nil and an error if that is unknown.
+function _M:get(name, key, now)
+    local fd, offset, value = lock_slot(self, name, RDWR_CLOEXEC, key, nil, now)
+    if not fd then
+        -- Workers that may not enter the state directory have never written to it.
+        local errno = ffi.errno()
+        local is_absent = errno == ENOENT or errno == ENOTDIR or errno == EACCES
+        return nil, not is_absent and errno_message(self, "open", name) or nil
+    end
+    local err = not offset and errno_message(self, "read", name) or nil
+    C.headgate_quota_flock(fd, LOCK_UN)
+    return value > 0 and value or nil, err
+end
+
+--- Store a number until `expires`, in Unix seconds. It never evicts another key.
+-- @treturn string|nil "full", or an error message
+function _M:put(name, key, value, expires, now)
+    local fd, offset, _, evicts = lock_slot(self, name, RDWR_CREAT_CLOEXEC, key, nil, now)
+    if not fd then
+        return errno_message(self, "open", name)
+    end
+    local err
+    if evicts then
+        err = "full"
+    elseif not offset or not write_slot(fd, offset, value, math.ceil(expires)) then
+        err = errno_message(self, "write", name)
+    end
+    C.headgate_quota_flock(fd, LOCK_UN)
+    return err
+end
+
+--- List the files. Each of their names has a dot.
+function _M:names()
+    local names = glob(self.folder .. "/*.*")
+    for i, path in ipairs(names) do
+        names[i] = path:match("[^/]*$")
+    end
+    return names
+end
+
+--- Return the end of some period that is still running, false if there is none, or nil if the file cannot be read.
+local function find_running_period(fd, now)
+    local slot_count = 4096
+    local slots = new_array("headgate_quota[?]", slot_count)
+    local offset = 0
+    repeat
+        local bytes = tonumber(C.headgate_quota_read(fd, slots, slot_count * SLOT_BYTES, offset))
+        if bytes < 0 then
+            return nil
+        end
+        for i = 0, bytes / SLOT_BYTES - 1 do
+            if slots[i].period_end > now then
+                return slots[i].period_end
+            end
+        end
+        offset = offset + bytes
+    until bytes == 0
+    return false
+end
+
+--- Remove a file if all its periods have ended and may_remove() agrees. The lock keeps other workers from writing in between.
+-- @treturn number|nil a time until which the file is certainly needed
+function _M:remove_if_expired(name, now, may_remove)
+    local fd = open(self, name, RDWR_CLOEXEC, now)
+    if not fd or not lock(fd) then
+        return nil
+    end
+    local needed_until = find_running_period(fd, now)
+    if needed_until == false and not is_unlinked(fd) and may_remove() then
+        os.remove(self.folder .. "/" .. name)
+    end
+    close(self, name)
+    return needed_until or nil
+end
+
 --- Read one piece of a file, SCAN_BYTES long and starting at `offset`, and call `visit` for each unexpired count in it.
 -- @tparam function visit function(first 8 bytes of the key, count, period_end) returns whether to continue
 -- @treturn number|nil the offset for the next call; nil at the end, or if the file cannot be read
 function _M:scan(file, offset, now, visit)
-    local fd = open(self, file, now)
+    local fd = open(self, file, RDWR_CLOEXEC, now)
     local slots = new_array("headgate_quota[?]", SCAN_BYTES / SLOT_BYTES)
     if not fd or not lock(fd) then
         return nil

@@ -275,6 +275,7 @@ function _M.new(deps)
         -- Ignore the dict of release 0.3 if it is empty, which saves a lookup for each key.
         legacy_dict = previous_has_entries and deps.previous,
         kinds = {},
+        extensions = {},
         -- The values are weak, so a store that no filter uses is collected.
         stores_by_name = setmetatable({}, { __mode = "v" }),
         -- The batch of new entries that are not in the index yet: the ID and the store of each key.
@@ -313,6 +314,11 @@ local function new_store(registry, kind, namespace, name)
     }, store_mt)
 end
 
+--- Pass each store of a kind through wrap(store). Call this before the first such store is opened.
+function Registry:extend(kind, wrap)
+    self.extensions[kind] = wrap
+end
+
 --- Get the store of one namespace for one kind of entries.
 -- @tparam string kind a name from KINDS
 -- @tparam string owner a namespace, or an object in it, such as "shop/login"
@@ -323,6 +329,9 @@ function Registry:open(kind, owner)
     if not store then
         local definition = assert(self.kinds[kind], "no such kind of store")
         store = new_store(self, definition, namespace, name)
+        if self.extensions[kind] then
+            store = self.extensions[kind](store)
+        end
         self.stores_by_name[name] = store
     end
     return store

@@ -1,6 +1,6 @@
 --- Prometheus counters that filters increment, such as the number of requests that a policy has rejected.
 -- A "family" is a metric, and a "series" is that metric with one combination of label values. Each series is one number in the shared
--- metrics dict, and lives until nginx stops. Its key is the series as Prometheus writes it.
+-- metrics dict, and expires with the object that it names. Its key is the series as Prometheus writes it.
 -- The keys "<family>/1", "<family>/2" and so on list the series of a family, so that a scrape need not scan the dict. For example, a family
 -- with one series has these keys and values:
 --
@@ -50,7 +50,7 @@ function _M.new(dict, name, ...)
         local value = increment(dict, series)
         local is_stored = value ~= nil
         if value == 1 then
-            local number = increment(dict, "series of " .. family)
+            local number = dict:lpop("free of " .. family) or increment(dict, "series of " .. family)
             is_stored = number and dict:safe_add(family .. "/" .. number, series)
             if not is_stored then
                 dict:delete(series) -- no scrape would find an unlisted series, so let the next call start again
@@ -69,11 +69,36 @@ function _M.lines(dict, family)
     local lines = {}
     for number = 1, dict:get("series of " .. family) or 0 do
         local series = dict:get(family .. "/" .. number)
-        if series then
-            lines[#lines + 1] = series .. " " .. dict:get(series) .. "\n"
+        local value = series and dict:get(series)
+        if value then
+            lines[#lines + 1] = series .. " " .. value .. "\n"
         end
     end
     return lines
+end
+
+--- List all series, each as { family, number, key }.
+function _M.all(dict)
+    local all = {}
+    for family in pairs(LABELS) do
+        for number = 1, dict:get("series of " .. family) or 0 do
+            local key = dict:get(family .. "/" .. number)
+            if key then
+                all[#all + 1] = { family = family, number = number, key = key }
+            end
+        end
+    end
+    return all
+end
+
+--- Delete a series that all() has listed. Its next increment creates it again.
+function _M.delete(dict, series)
+    local place = series.family .. "/" .. series.number
+    if dict:get(place) == series.key then
+        dict:delete(place)
+        dict:delete(series.key)
+        dict:rpush("free of " .. series.family, series.number)
+    end
 end
 
 return _M

@@ -541,10 +541,12 @@ end
 
 --- Call this once a second, in a timer.
 -- @tparam boolean is_worker_exiting true in the last call of the timer. From then on, each request is flushed at once.
+-- @treturn boolean|nil true if it was this worker's turn to sweep, which happens to one worker each minute
 function _M:tick(is_worker_exiting)
     if is_worker_exiting then
         self.exiting = true
-        return self:flush(self.block)
+        self:flush(self.block)
+        return
     end
     if self.flushing then -- the previous flush has yielded, and is not finished yet
         return
@@ -556,6 +558,7 @@ function _M:tick(is_worker_exiting)
     -- false, so the following ticks can flush in the meantime.
     if self.dict:safe_add("sweeping", true, SWEEP_SECONDS) then
         self:sweep()
+        return true
     end
 end
 

@@ -43,7 +43,7 @@ function _M.options(config, upstream, previous, deps)
             get = get, ngx = deps.ngx, id = upstream.id, compatible = same_endpoints,
         }),
         get = get, ngx = deps.ngx, random = deps.random, now = deps.now, crc32 = deps.crc32, dict = deps.dict,
-        group = deps.group,
+        group = deps.group, saved_bindings = deps.saved_bindings,
     }
 end
 

@@ -237,6 +237,7 @@ function _M.builder(deps)
             upstream.affinity = affinity.new(config, upstream, {
                 previous = previous and previous.affinity, ngx = deps.ngx, random = deps.random,
                 get = deps.get, now = deps.now, crc32 = deps.crc32, dict = deps.dict, group = deps.group,
+                saved_bindings = deps.saved_bindings,
             })
         end
         return upstream

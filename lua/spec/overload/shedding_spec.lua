@@ -150,3 +150,23 @@ describe("load shedding", function()
         assert.is_false(report.fullest().refused)
     end)
 end)
+
+describe("the accounts of a worker", function()
+    it("are closed only for deleted Services without connections", function()
+        local worker = new_worker()
+        worker.send(1, "quick", "shop/live")
+        worker.send(1, "quick", "shop/deleted")
+        worker.send(1, "websocket", "shop/draining")
+        local open
+        for _ = 1, 2 do
+            open, worker.now = {}, worker.now + 61
+            worker.shedding.close_unused_accounts(function(id)
+                open[id] = true
+                return id == "shop/live/80"
+            end)
+        end
+        assert.same({ ["shop/live/80"] = true, ["shop/draining/80"] = true }, open)
+        assert.equal("shop/draining", select(2, next(worker.shedding.census(0).accounts)).service)
+        assert.equal(1, worker.send(1, "quick", "shop/deleted"))
+    end)
+end)

@@ -104,6 +104,10 @@ function dict:incr(key, amount, init)
     return value
 end
 
+function dict:lpop(key)
+    return table.remove(self.values[key] or {}, 1)
+end
+
 function dict:delete(key)
     self.values[key] = nil
 end

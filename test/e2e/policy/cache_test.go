@@ -526,11 +526,13 @@ func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 	}
 }
 
-// After nginx's master is killed, its children must end, including the cache manager. The new nginx must find the cached response.
+// After nginx's master is killed, its children must end, including the cache manager. The new nginx has lost the
+// invalidations, so it must not serve the old files.
 func (s *cacheSite) testSurvivesNginxMasterCrash(t *testing.T) {
 	c := s.client(t, "plain")
 	master := s.Status(t).Proxy.MasterPID
 	stored := c.expectMissThenHit("/lasting")
+	c.withMethod("PUT").fetch("/lasting")
 	processTitle := func(pid int) string {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // it is empty once the process has ended
 		return string(text)
@@ -548,7 +550,7 @@ func (s *cacheSite) testSurvivesNginxMasterCrash(t *testing.T) {
 	})
 	s.Settle(t)
 	s.client(t, "other").fetch("/") // both namespaces use the cache again, so each has the same share of the space as before the crash
-	if got := c.expectCacheStatus("HIT", "/lasting"); got != stored {
-		t.Errorf("%q, and then %q", stored, got)
+	if got := c.expectMissThenHit("/lasting"); got == stored {
+		t.Errorf("the response from before the write is back: %q", got)
 	}
 }

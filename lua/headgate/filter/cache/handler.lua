@@ -78,6 +78,14 @@ local function new_batched_counter(later)
     end
 end
 
+--- Return the generation of the URLs that were never invalidated. The cache's files outlast the dict that has their invalidations, so each
+-- new dict gets its own first generation, which makes all older files unreachable.
+local function first_generation_of(dict, sign)
+    local fresh = ngx.encode_base64(sign("cache " .. ngx.now()):sub(1, 6)) -- each nginx signs with its own random key
+    dict:add("id", fresh) -- shorter than the key of any URL
+    return dict:get("id") or fresh
+end
+
 --- Create the filter's hooks. `pdk` holds the services that the gateway offers to filters. For example, pdk.get reads an nginx variable.
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
@@ -91,6 +99,7 @@ function _M.new(pdk)
     local zone_map = zones.new({ dict = dict, now = pdk.now, crc32 = nginx_cache.crc32 }) -- assigns nginx's cache zones to namespaces
     -- `response_store` decides which responses are stored, and tracks invalidated URLs.
     local response_store = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = nginx_cache })
+    local first_generation = first_generation_of(dict, pdk.sign)
     local increment_batched = new_batched_counter(pdk.later)
     local hooks = {}
 
@@ -163,7 +172,7 @@ function _M.new(pdk)
         local use_cache, generation = response_store.may_use_cache(cache_state)
         if use_cache then
             -- The arguments after `cache_state` are the nginx cache zone to use, and the finished key.
-            nginx_cache.begin(cache_state, zone_map:of(conf.namespace, hash), key_builder.finish(generation))
+            nginx_cache.begin(cache_state, zone_map:of(conf.namespace, hash), key_builder.finish(generation or first_generation))
         end
         return use_cache
     end

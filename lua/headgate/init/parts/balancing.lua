@@ -10,6 +10,8 @@ local ssl = require "ngx.ssl"
 local base = require "resty.core.base"
 require "resty.core.hash" -- for crc32()
 
+local saved = require "headgate.init.parts.saved"
+local system_authorities = require "headgate.upstream.policy.system_authorities"
 local tls_settings = require "headgate.upstream.policy.tls"
 local balancer = require "headgate.upstream.balancer"
 local bodies = require "headgate.route.bodies"
@@ -105,13 +107,14 @@ end
 -- kind, and calls `build` to convert each object when it is first needed.
 local upstreams = state:kind("upstream", balancer.builder({
     crc32 = crc32, get = get_variable, random = math.random, now = monotonic_now, peers = peer_registry, ngx = ngx,
-    dict = ngx.shared.headgate_clients, group = group_sender, activity = activity,
+    dict = ngx.shared.headgate_clients, saved_bindings = saved.bindings, group = group_sender, activity = activity,
 }))
 
 -- Session persistence for Gateway API routes.
 local sessions = route_sessions.new({ ngx = ngx, get = get_variable, state = state, upstreams = upstreams })
+local host_cas = system_authorities.new({ extra_paths = config.ca_paths, meta = core.meta, load = config.load })
 -- The TLS settings for connections to backends, such as CA certificates. The daemon pushes them as objects of the kind "setting".
-local backend_tls = state:kind("setting", tls_settings.builder(ssl, config.ca_paths))
+local backend_tls = state:kind("setting", tls_settings.builder(ssl, host_cas.store))
 -- Applies a route's backend policy (timeouts, retries and TLS) to each try to reach a peer.
 local policy_tries = tries.new({
     ngx = ngx, get = get_variable, get_request = base.get_request, place = current_request_key, state = state,
@@ -175,6 +178,7 @@ return {
     upstreams = upstreams,
     sessions = sessions,
     backend_tls = backend_tls,
+    host_cas = host_cas,
     tries = policy_tries,
     cache = response_cache,
     spare_try = spare_try_detector,

@@ -92,7 +92,7 @@ local function response_status()
 end
 
 -- The files that hold the counters of request quotas, so that the counts survive a restart.
-local quota_counter_files = config.quota_folder and quota_files.new(config.quota_folder)
+local quota_counter_files = config.saved_folder and quota_files.new(config.saved_folder .. "/quotas")
 -- The edge hosts that serve the same addresses form a group. This object replicates state, such as quota counts, to the other hosts.
 -- It is nil if there is nothing to replicate.
 local replication_sender = ngx.shared.headgate_group and group_sender.new({

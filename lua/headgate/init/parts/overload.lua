@@ -14,13 +14,13 @@ local metrics = ngx.shared.headgate_metrics
 
 local _M = {}
 
--- For each Service, a function that increments its overload_refusals_total metric. It is created at the first refusal.
-local refusal_counters = {}
+-- For each Service, a function that increments its overload_refusals_total metric. Weak values let deleted Services go.
+local refusal_counters = setmetatable({}, { __mode = "v" })
 
 local function count_refusal(service)
-    refusal_counters[service] = refusal_counters[service]
-        or filter_counters.new(metrics, "overload_refusals_total", service)
-    refusal_counters[service]()
+    local count = refusal_counters[service] or filter_counters.new(metrics, "overload_refusals_total", service)
+    refusal_counters[service] = count
+    count()
 end
 
 _M.shedding = shedding.new({
@@ -37,11 +37,16 @@ _M.usage = usage.new({
 -- Reads this worker's connections from nginx's C structs. It is nil until start(), and stays nil if this nginx build has another layout.
 local connections
 
+local function has_upstream(id)
+    return core.dict:get("upstream/" .. id) ~= nil
+end
+
 --- Publish this worker's connection usage. Call this once a second. A worker that a reload has retired publishes nothing, because the new
 -- worker with the same ID has taken over its entry.
 function _M.tick()
     if connections and not core.retired() then
         _M.usage.publish(connections)
+        _M.shedding.close_unused_accounts(has_upstream)
     end
 end
 

@@ -9,6 +9,7 @@ local config = require "headgate.init.config"
 local control = require "headgate.control.api"
 local core = require "headgate.init.parts.core"
 local resources = require "headgate.init.parts.resources"
+local saved = require "headgate.init.parts.saved"
 local siblings = require "headgate.control.siblings"
 
 local ngx = ngx
@@ -54,7 +55,8 @@ _M.control = control.new({
     on_replace = balancing.on_replace, -- runs before an update replaces an object, so that slow start notices new endpoints
     cluster_activity = balancing.cluster_activity, -- how much each Kubernetes cluster is used
     master_pid = process.get_master_pid, nginx_version = nginx_version(),
-    retired = is_worker_retired, yield = yield, group = group,
+    retired = is_worker_retired, yield = yield, group = group, saved_bindings = saved.bindings,
+    changed_authorities = balancing.host_cas.changes,
     stores = core.stores, -- the key-value stores of the request filters
     -- Three queues of telemetry records, which the daemon drains.
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,

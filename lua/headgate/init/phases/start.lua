@@ -13,10 +13,12 @@ local layout = require "headgate.ffi.layout"
 local load_number = require "headgate.init.load_number"
 local log_output = require "headgate.init.log_output"
 local logout = require "headgate.filter.authenticate.oidc.logout"
+local orphaned_series = require "headgate.telemetry.orphaned_series"
 local overload = require "headgate.init.parts.overload"
 local quic = require "headgate.listener.quic"
 local random = require "headgate.ffi.random"
 local resources = require "headgate.init.parts.resources"
+local saved = require "headgate.init.parts.saved"
 local siblings = require "headgate.control.siblings"
 local telemetry = require "headgate.init.parts.telemetry"
 
@@ -46,6 +48,10 @@ local own_load_number = config.load
 -- Tunes the garbage collector. `built` returns how many configuration objects this worker has decoded so far.
 local gc_tuner = heap.new({
     collect = collectgarbage, built = function() return state:decoded() end,
+})
+
+local remove_orphaned_series = orphaned_series.new({
+    metrics = ngx.shared.headgate_metrics, config = config_dict, now = ngx.now, yield = yield,
 })
 
 --- Report whether an upstream is still configured. The peer registry asks this, and deletes the runtime state of a removed upstream.
@@ -80,6 +86,9 @@ local function clean_shared_memory()
     local is_first_time = ngx.shared.headgate_store_index:safe_add("logouts are inherited", true)
     if is_first_time then
         logout.import_old_logouts(ngx.shared.headgate_logins, core.stores)
+    end
+    if saved.catch_up then
+        saved.catch_up()
     end
 end
 
@@ -118,9 +127,15 @@ local function on_timer(is_exiting)
     if telemetry.failure_reports then
         telemetry.failure_reports.flush()
     end
-    metrics:tick(is_exiting)
+    local has_swept = metrics:tick(is_exiting)
     core.stores:flush()
     spare_try_test.tick()
+    if has_swept then
+        remove_orphaned_series()
+        if saved.remove_expired then
+            saved.remove_expired()
+        end
+    end
 end
 
 --- Verify that nginx's private C structs have the layout that our FFI code expects. A feature that depends on a mismatched

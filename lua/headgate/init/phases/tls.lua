@@ -1,9 +1,11 @@
 --- The phases of a TLS handshake: passthrough, session tickets and the choice of a certificate.
 -- This module only assembles the handlers that nginx.conf calls. With TLS passthrough, nginx does not terminate TLS. It hands the
 -- connection to the separate "stream process" (headgate-stream), which relays the encrypted bytes to the backend.
+local cjson = require "cjson.safe"
 local ssl = require "ngx.ssl"
 
 local acme = require "headgate.listener.acme"
+local certificate_probe = require "headgate.listener.certificate_probe"
 local certificates = require "headgate.init.parts.certificates"
 local client_certificate = require "headgate.filter.clientcertificate.handler"
 local config = require "headgate.init.config"
@@ -75,7 +77,9 @@ end
 _M.pass_through = on_client_hello
 
 --- The ssl_certificate_by_lua handler. certificates.of_host chooses the certificate where no Gateway listener does.
-_M.choose_certificate = handshakes.certificate(certificates.of_host)
+_M.choose_certificate = certificate_probe.before(handshakes.certificate(certificates.of_host), {
+    ssl = ssl, dict = core.dict, decode = cjson.decode,
+})
 
 --- The content_by_lua handler for clients whose certificate nginx has rejected. The callback finds the request's route.
 _M.refuse_certificate = client_certificate.new_rejection_handler(function(name, path)

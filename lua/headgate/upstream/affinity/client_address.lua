@@ -2,7 +2,7 @@
 -- the client has been idle for a timeout.
 --
 -- A consistent hash picks the peer of a new client. The binding is then stored in a shared dict, so that adding a peer does not move
--- existing clients, and is replicated to the other edge hosts. If the dict evicts a binding, the hash usually picks the same peer again.
+-- existing clients, and is replicated to the other edge hosts. A copy on disk serves a new nginx.
 local MAX_CLOCK_JUMP = require "headgate.shared.clock_jump" -- one day, in seconds
 local hashed = require "headgate.upstream.affinity.hashed"
 local can_resume_session = require "headgate.upstream.affinity.resumable"
@@ -29,6 +29,7 @@ local REFRESHES_PER_TIMEOUT = 16
 --   now              function() returns monotonic seconds
 --   crc32            the hash function
 --   dict             the shared dict for the bindings. It may evict entries.
+--   saved_bindings   optional; the copy on disk
 --   group            optional; replicates bindings to the other hosts; see group/sender.lua
 --   ring             optional; replaces the consistent hash that assigns new clients. Upstreams in several clusters pass their own.
 -- @treturn table with pick(upstream, ctx, pick_by_algorithm)
@@ -37,7 +38,7 @@ function _M.new(options)
     local self = {
         kind = options.kind, key = options.key, get = options.get, now = options.now, dict = options.dict,
         peers_by_address = {},
-        group = options.group,
+        group = options.group, saved = options.saved_bindings,
         -- A binding's key is this prefix followed by the client IP, so each upstream has its own bindings.
         prefix = format("%08x", options.crc32(options.id)),
         refresh_seconds = max(1, floor(options.timeout / REFRESHES_PER_TIMEOUT)),
@@ -65,6 +66,9 @@ end
 -- Store a binding, and send it to the other edge hosts.
 local function bind_and_replicate(self, binding_key, peer, now)
     _M.bind(self.dict, binding_key, peer.address, self.ttl, now)
+    if self.saved then
+        self.saved.save(binding_key, peer.address, self.ttl)
+    end
     if self.group then
         self.group:copy("BINDING", binding_key, peer.address, self.ttl) -- "BINDING" is the type of the replicated record
     end
@@ -75,6 +79,8 @@ local function find_binding(self, binding_key, now)
     local address, written_at = self.dict:get(binding_key)
     if address and now - (written_at or 0) < self.ttl then
         return self.peers_by_address[address], written_at
+    elseif not address and self.saved then
+        return self.saved.find(binding_key, self.peers_by_address), -math.huge -- overdue, so that it is written to the dict
     end
 end
 

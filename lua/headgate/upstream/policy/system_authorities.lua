@@ -2,6 +2,8 @@
 -- OpenSSL, whose folder of CAs is empty. So this module also reads the paths of the Linux distributions, as the daemon does.
 local ffi = require "ffi"
 
+local glob = require "headgate.ffi.glob"
+
 local C = ffi.C
 
 local _M = {}
@@ -45,26 +47,79 @@ local function add(store, path, seen)
     return true
 end
 
---- Load the CAs from all paths.
--- @tparam string extra_paths the daemon's SSL_CERT_FILE and SSL_CERT_DIR, separated by colons
--- @return a new X509_STORE
-function _M.load(extra_paths)
-    local store = C.X509_STORE_new()
-    assert(store ~= nil, "out of memory")
-    local seen = {}
-    -- Each host has only some of these paths, so a missing one is not an error.
-    add(store, ffi.string(C.X509_get_default_cert_file()), seen)
-    add(store, ffi.string(C.X509_get_default_cert_dir()), seen)
-    for _, path in ipairs(DISTRIBUTION_PATHS) do
-        add(store, path, seen)
+local function read(path)
+    local file = io.open(path)
+    if not file then
+        return ""
     end
-    for path in extra_paths:gmatch("[^:]+") do
-        local ok, err = add(store, path, seen)
-        if not ok then
-            ngx.log(ngx.WARN, "cannot load the authorities of SSL_CERT_FILE or SSL_CERT_DIR: ", err)
+    local text = file:read("*a") -- nil for a folder
+    file:close()
+    return text
+end
+
+-- Only the content counts, because update-ca-certificates rewrites the bundle even if no CA has changed.
+local function checksum_of(path)
+    local text = read(path)
+    if not text then
+        local certificates = glob(path .. "/????????.[0-9]*") -- the only names that OpenSSL looks up
+        for i, file in ipairs(certificates) do
+            certificates[i] = read(file) or ""
+        end
+        text = table.concat(certificates)
+    end
+    return ngx.crc32_long(text)
+end
+
+--- @tparam table deps
+--   extra_paths  the daemon's SSL_CERT_FILE and SSL_CERT_DIR, separated by colons
+--   meta         a shared dict, in which the workers record what they have loaded
+--   load         the number of this start or reload
+function _M.new(deps)
+    local paths = { ffi.string(C.X509_get_default_cert_file()), ffi.string(C.X509_get_default_cert_dir()), unpack(DISTRIBUTION_PATHS) }
+    local optional_paths = #paths -- each host has only some of them
+    for path in deps.extra_paths:gmatch("[^:]+") do
+        paths[#paths + 1] = path
+    end
+    local self, store = {}, nil
+
+    local function record(path)
+        local checksum = checksum_of(path)
+        local recorded, load = deps.meta:get("CAs " .. path)
+        if (load or 0) < deps.load then
+            deps.meta:safe_set("CAs " .. path, checksum, 0, deps.load)
+        elseif load == deps.load and recorded ~= checksum then
+            deps.meta:safe_set("CAs " .. path, "workers disagree", 0, load)
         end
     end
-    return store
+
+    --- Return the X509_STORE. It is loaded at its first use, because most hosts never need it.
+    function self.store()
+        if not store then
+            local loaded, seen = C.X509_STORE_new(), {}
+            assert(loaded ~= nil, "out of memory")
+            for i, path in ipairs(paths) do
+                record(path) -- before loading, so that a change in between is noticed
+                local ok, err = add(loaded, path, seen)
+                if not ok and i > optional_paths then
+                    ngx.log(ngx.WARN, "cannot load the authorities of SSL_CERT_FILE or SSL_CERT_DIR: ", err)
+                end
+            end
+            store = loaded
+        end
+        return store
+    end
+
+    --- Map each path to whether a current worker has loaded other content than is on disk now.
+    function self.changes()
+        local changed = {}
+        for _, path in ipairs(paths) do
+            local recorded, load = deps.meta:get("CAs " .. path)
+            changed[path] = load == deps.load and recorded ~= checksum_of(path)
+        end
+        return changed
+    end
+
+    return self
 end
 
 return _M

@@ -1,7 +1,6 @@
 --- Builds the OpenSSL client context for connections to a backend, from the TLS settings that the daemon pushes (model.BackendTLS).
 local ffi = require "ffi"
 local native = require "headgate.ffi.native"
-local system_authorities = require "headgate.upstream.policy.system_authorities"
 
 local C = ffi.C
 
@@ -29,8 +28,6 @@ local ADD_TO_CHAIN = 89 -- SSL_CTRL_CHAIN_CERT
 -- X509_V_FLAG_PARTIAL_CHAIN: trust an intermediate CA even if its root is not among the configured CAs.
 local PARTIAL_CHAIN = 0x80000
 
-local system_store -- loaded when it is first needed
-
 -- Call use(certificate, index) for each certificate in a PEM text, counting from 0. Like an OpenSSL function, `use` returns 1 for success.
 -- Raise an error if it fails. `ssl` is the module ngx.ssl.
 local function each_certificate(ssl, pem, use)
@@ -52,7 +49,7 @@ end
 --   systemCA    true trusts the CAs of this host
 --   ca          otherwise, the trusted CAs in PEM
 --   chain, key  the client certificate and its private key in PEM
-local function new_context(ssl, settings, ca_paths)
+local function new_context(ssl, settings, system_store)
     local context = ffi.gc(C.SSL_CTX_new(C.TLS_client_method()), C.SSL_CTX_free)
     assert(context ~= nil, "out of memory")
     if not settings.unverified then
@@ -60,8 +57,7 @@ local function new_context(ssl, settings, ca_paths)
         C.SSL_CTX_set_cert_verify_callback(context, native.hooks().verify, nil)
     end
     if settings.systemCA then
-        system_store = system_store or system_authorities.load(ca_paths)
-        C.SSL_CTX_set1_cert_store(context, system_store)
+        C.SSL_CTX_set1_cert_store(context, system_store())
     elseif settings.ca then
         local store = C.SSL_CTX_get_cert_store(context)
         C.X509_STORE_set_flags(store, PARTIAL_CHAIN)
@@ -83,15 +79,15 @@ end
 
 --- Return a function(settings) that turns the pushed TLS settings of a backend into the table below. Each worker caches its results.
 -- @tparam table ssl ngx.ssl
--- @tparam string ca_paths further paths of system CAs; see system_authorities.lua
+-- @tparam function system_store returns the X509_STORE with the host's CAs
 -- @treturn function returns nil and an error, or a table for the code that opens TLS connections to backends (ffi/hooks.lua):
 --   context      the SSL_CTX
 --   server_name  the name to send with SNI
 --   names        the names of which the backend's certificate must have one, such as "DNS:a.example DNS:b.example"; nil if the
 --                certificate is not verified
-function _M.builder(ssl, ca_paths)
+function _M.builder(ssl, system_store)
     return function(settings)
-        local ok, context_or_error = pcall(new_context, ssl, settings, ca_paths)
+        local ok, context_or_error = pcall(new_context, ssl, settings, system_store)
         C.ERR_clear_error() -- nginx would attribute leftover errors to an unrelated connection
         if not ok then
             return nil, context_or_error

@@ -1,0 +1,45 @@
+--- Creates the state that workers keep on disk. All fields are nil in an nginx without a state directory.
+local config = require "headgate.init.config"
+local core = require "headgate.init.parts.core"
+local expired_files = require "headgate.shared.expired_files"
+local logout = require "headgate.filter.authenticate.oidc.logout"
+local quota_files = require "headgate.shared.quota_files"
+local saved_bindings = require "headgate.shared.saved_bindings"
+local saved_logouts = require "headgate.shared.saved_logouts"
+
+if not config.saved_folder then
+    return {}
+end
+
+local shared = ngx.shared
+local logout_files = quota_files.new(config.saved_folder .. "/logouts")
+local binding_files = quota_files.new(config.saved_folder .. "/bindings")
+
+local logouts = saved_logouts.new({
+    files = logout_files, entries = shared.headgate_store, index = shared.headgate_store_index, is_logout = logout.is_revocation_key,
+    md5 = ngx.md5_bin, wall_clock = ngx.now, yield = core.yield, log = function(...) ngx.log(ngx.ERR, ...) end,
+})
+core.stores:extend("logouts", logouts.extend)
+
+local bindings = saved_bindings.new({
+    files = binding_files, dict = shared.headgate_clients, meta = core.meta,
+    md5 = ngx.md5_bin, crc32 = ngx.crc32_short, wall_clock = ngx.now, yield = core.yield,
+})
+
+local sweeps = {}
+for i, files in ipairs({ core.quota_files, logout_files, binding_files }) do
+    sweeps[i] = expired_files.new(files, { dict = shared.headgate_peers, now = core.now, wall_clock = ngx.now, yield = core.yield })
+end
+
+return {
+    bindings = bindings,
+    catch_up = function()
+        logouts.catch_up()
+        bindings.catch_up()
+    end,
+    remove_expired = function()
+        for _, sweep in ipairs(sweeps) do
+            sweep()
+        end
+    end,
+}
