@@ -25,6 +25,10 @@ func (c *Cluster) CreatePolicy(ctx context.Context, name, spec string) error {
 	return send(ctx, c.request(http.MethodPost, policiesPath).SetHeader("Content-Type", "application/json").Body(body))
 }
 
+func (c *Cluster) DeletePolicy(ctx context.Context, name string) error {
+	return send(ctx, c.request(http.MethodDelete, policiesPath+"/"+name))
+}
+
 // PatchPolicy applies a JSON merge patch to an EdgePolicy's spec, in the format of CreatePolicy. The value null removes a field.
 func (c *Cluster) PatchPolicy(ctx context.Context, name, spec string) error {
 	return c.mergePatch(ctx, policiesPath+"/"+name, `{"spec": {`+spec+`}}`)

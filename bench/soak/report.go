@@ -19,11 +19,12 @@ type result struct {
 	Failed   int            `json:"failed"`
 	Events   map[string]int `json:"events"` // how often each kind of change was made during the run
 	// Growth is the memory growth of each process, and MaxGrowth is the highest of these values.
-	MaxGrowth float64            `json:"memory_growth_percent"`
-	Growth    map[string]float64 `json:"growth_percent"`
+	MaxGrowth   float64            `json:"memory_growth_percent"`
+	Growth      map[string]float64 `json:"growth_percent"`
+	Inventories []inventory        `json:"inventories"`
 }
 
-// report prints three tables: failed requests by kind of client, the changes that were made, and memory growth by process.
+// report prints the failed requests by kind of client, the changes that were made, memory growth by process, and the inventories.
 // A "budget" is the highest acceptable value.
 func report(ctx context.Context, out io.Writer, opts options, results *measurements) error {
 	const mebibyte = 1 << 20
@@ -41,7 +42,7 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 		},
 	}
 	summary := result{Minutes: figure.Round(opts.duration.Minutes(), 1), Events: results.events, Growth: map[string]float64{}}
-	var clients, events, memory figure.Table
+	var clients, events, memory, kept figure.Table
 	clients.Row("clients", "requests", "failed (budget 0)")
 	for _, stats := range results.clients {
 		clients.Row(stats.name, fmt.Sprint(stats.requests), fmt.Sprint(stats.failed))
@@ -61,8 +62,14 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 		summary.Growth[g.process] = percent
 		summary.MaxGrowth = max(summary.MaxGrowth, percent)
 	}
+	summary.Inventories = results.inventories
+	kept.Row("kept by host a", "after a third", "after two thirds", "at the end", "growth")
+	first, second, last := results.inventories[0], results.inventories[1], results.inventories[2]
+	for _, name := range slices.Sorted(maps.Keys(last)) {
+		kept.Row(name, fmt.Sprint(first[name]), fmt.Sprint(second[name]), fmt.Sprint(last[name]), fmt.Sprintf("%+.0f", last[name]-first[name]))
+	}
 	errs := []error{heading.Write(out)}
-	for _, table := range []*figure.Table{&clients, &events, &memory} {
+	for _, table := range []*figure.Table{&clients, &events, &memory, &kept} {
 		table.Row() // an empty line after the table
 		errs = append(errs, table.Write(out))
 	}

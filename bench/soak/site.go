@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/bench/cluster"
+	"headgate/test/kit/module"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"
 )
@@ -71,6 +73,9 @@ func newSite(t testing.TB, api *cluster.Cluster) *site {
 	for i := range plainHostCount {
 		s.ingressNames = append(s.ingressNames, fmt.Sprint("h", i))
 	}
+	root, err := module.Root()
+	product.Must(t, err)
+	product.Must(t, api.InstallPolicies(t.Context(), filepath.Join(root, "packaging/crd.yaml")))
 	s.createServices(t)
 	s.createIngresses(t)
 	for range previewCount {
@@ -145,13 +150,16 @@ func (s *site) replacePod(t testing.TB, earlierCalls int) {
 
 func previewName(n int64) string { return fmt.Sprint("preview-", n) }
 
-// addPreview creates a new Service, and an Ingress with a unique regular expression.
+// addPreview creates a new Service, an EdgePolicy, and an Ingress with a unique regular expression.
 func (s *site) addPreview(t testing.TB) {
 	name := previewName(s.newestPreview.Load() + 1)
 	// Clients request /api/... The name is only in the pattern to make it unique.
 	pathPattern := "/(" + name + "|api)/(.*)"
 	ingress := withAnnotations(cluster.Ingress(name, name, pathPattern), annotations{"use-regex": "true", "rewrite-target": "/$2"})
 	ingress.Spec.Rules[0].HTTP.Paths[0].PathType = new(networkingv1.PathTypeImplementationSpecific)
+	ingress.Annotations["headgate.io/policies"] = name
+	const policy = `"clients": {"deny": ["127.0.0.0/8"]}, "limits": [{"requests": 1000000, "per": "hour"}]`
+	product.Must(t, s.api.CreatePolicy(t.Context(), name, policy))
 	product.Must(t, s.api.CreateService(t.Context(), name, s.nextPodIP()))
 	product.Must(t, s.api.CreateIngress(t.Context(), ingress))
 	s.newestPreview.Add(1)
@@ -165,6 +173,9 @@ func (s *site) replacePreview(t testing.TB, _ int) {
 
 func (s *site) deletePreview(ctx context.Context, name string) error {
 	if err := s.api.DeleteIngress(ctx, name); err != nil {
+		return err
+	}
+	if err := s.api.DeletePolicy(ctx, name); err != nil {
 		return err
 	}
 	sliceName := name + "-1" // the name that CreateService has given to the Service's EndpointSlice

@@ -16,6 +16,8 @@ type measurements struct {
 	clients []*clientStats
 	events  map[string]int // how often each event happened
 	memory  []growth
+	// inventories are those of the host that keeps its workers, after each third of the run.
+	inventories []inventory
 }
 
 // event is an action that the soak test repeats at a fixed interval.
@@ -49,6 +51,9 @@ func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
 
 	const memorySamplesPerWindow = 50
 	sampleMemory := func(t testing.TB, _ int) { memory.take(t, gateways.hosts) }
+	takeInventory := func(t testing.TB, _ int) {
+		results.inventories = append(results.inventories, steadyHost.takeInventory(t))
+	}
 	renewAndAwaitCertificate := func(t testing.TB, n int) { gateways.awaitCertificate(t, site.renewCertificate(t, n)) }
 
 	// Two events reload nginx:
@@ -58,6 +63,8 @@ func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
 	runEvents(t, opts.duration, results.events, []*event{
 		{name: "endpoint_changes", interval: time.Second, run: site.replacePod},
 		{name: "route_changes", interval: 2 * time.Second, run: site.replacePreview},
+		{interval: 2 * time.Second, run: func(t testing.TB, _ int) { steadyHost.provokeRefusal(t, site) }},
+		{interval: opts.duration / 3, run: takeInventory},
 		{name: "renewals", interval: 10 * time.Second, run: renewAndAwaitCertificate},
 		{name: "new_profiles", interval: opts.duration / 40, until: opts.duration / 10, run: site.addProfile},
 		{name: "new_settings", interval: opts.window() / time.Duration(opts.reloads), run: reloadedHost.reconfigure},
