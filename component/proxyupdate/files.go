@@ -56,18 +56,21 @@ func (c *fileComparer) compare(ctx context.Context, proxy luapush.State) (compar
 	}
 	found.replaced = replacedFiles(loaded)
 	c.paths = slices.Concat(slices.Sorted(maps.Keys(loaded.Binaries)), slices.Sorted(maps.Keys(loaded.LuaLibraries)))
+	c.paths = append(c.paths, slices.Sorted(maps.Keys(loaded.Authorities))...)
 	c.workersID = workersID
 	c.last = found
 	return found, nil
 }
 
-// replacedFiles lists the updated files. The proxy itself reports which binaries were replaced. For Lua libraries, it reports the
+// replacedFiles lists the updated files. The proxy itself reports which binaries and CAs were replaced. For Lua libraries, it reports the
 // checksum of the loaded text, which is compared with the file.
 func replacedFiles(loaded luapush.LoadedFiles) []string {
 	var paths []string
-	for path, replaced := range loaded.Binaries {
-		if replaced {
-			paths = append(paths, path)
+	for _, files := range []map[string]bool{loaded.Binaries, loaded.Authorities} {
+		for path, replaced := range files {
+			if replaced {
+				paths = append(paths, path)
+			}
 		}
 	}
 	for path, checksum := range loaded.LuaLibraries {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -22,17 +20,19 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// Trial starts a temporary nginx with one worker, and sends it one HTTP and one HTTPS request. `nginx -t` runs no Lua, and so misses some
-// faults that a trial finds, such as a lua-resty-core that does not fit the Lua module.
+// Trial starts a temporary nginx with one worker, and sends HTTP and HTTPS requests through it to a stub. `nginx -t` runs no Lua, and so
+// misses faults such as a lua-resty-core that does not fit the Lua module.
 //
-// The worker has the default settings and no Kubernetes objects, so it runs no plugin. It listens only on Unix sockets in a temporary
-// folder.
+// The worker has none of the host's routes, so it runs no plugin. It listens only on loopback ports of its own.
 type Trial struct {
 	Installation nginxproc.Installation
 	// User is the setting proxy.user.
 	User string
 	// RunAs is the account that a root process runs nginx as. With nil, nginx runs as this process's user.
 	RunAs *account.Account
+
+	handshakes []handshake
+	tls        config.TLS // the settings under which the handshakes work
 }
 
 // MissingFeatures maps each feature that a worker had to turn off, such as "overload", to an explanation. A worker turns a feature off
@@ -61,7 +61,14 @@ func (t Trial) Run(ctx context.Context) (_ MissingFeatures, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	layout, conf, err := t.prepare(dir)
+	site, err := startSite(ctx, t.handshakes)
+	if err != nil {
+		return nil, fmt.Errorf("prepare the trial of nginx: %w", err)
+	}
+	defer site.stop()
+	c := t.configIn(dir)
+	served := site.model(routing.Settings(c))
+	layout, conf, err := t.prepare(c, served)
 	if err != nil {
 		return nil, fmt.Errorf("prepare the trial of nginx: %w", err)
 	}
@@ -77,19 +84,23 @@ func (t Trial) Run(ctx context.Context) (_ MissingFeatures, err error) {
 	proxy := nginxproc.New(process)
 	defer func() { err = errors.Join(err, proxy.Quit(context.WithoutCancel(ctx))) }()
 
-	_, err = proxy.Resume(ctx) // starts nginx
-	if err == nil {
-		err = sendRequests(ctx, layout)
+	explain := func(err error) error { return firstError(process.Output, err) }
+	if _, err = proxy.Resume(ctx); err == nil {
+		err = pushModel(ctx, control, served)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("a trial worker of %s cannot serve: %w", t.Installation.Binary, firstError(process.Output, err))
+		err = explain(err)
+	} else {
+		err = site.visit(ctx, explain)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("a trial worker of %s cannot serve: %w", t.Installation.Binary, err)
 	}
 	state, err := control.State(ctx)
 	return missingFeaturesOf(state), err
 }
 
-// prepare writes all that nginx needs into dir. It returns the layout, which has the paths of nginx's sockets, and the path of nginx.conf.
-func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, err error) {
+func (t Trial) configIn(dir string) config.Config {
 	c := config.Default()
 	c.StateDir = filepath.Join(dir, "state")
 	c.RuntimeDir = filepath.Join(dir, "run")
@@ -98,6 +109,14 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 	c.Proxy.WorkerProcesses = 1
 	c.Proxy.WorkerConnections = 256
 	c.Proxy.User = t.User
+	if len(t.handshakes) > 0 {
+		c.TLS.Protocols, c.TLS.Ciphers, c.TLS.Curves = t.tls.Protocols, t.tls.Ciphers, t.tls.Curves
+	}
+	return c
+}
+
+// prepare writes all files that nginx needs.
+func (t Trial) prepare(c config.Config, served *model.Model) (layout nginxconf.Layout, confPath string, err error) {
 	if t.RunAs != nil {
 		stopSharing, err := t.RunAs.ShareNewFiles() // so that the account can use the files created below
 		if err != nil {
@@ -114,34 +133,12 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 		return layout, "", err
 	}
 	layout = assemble.Layout(c, paths, machine)
-	layout.Private = true  // listen only on unix sockets
 	layout.ErrorQueue = "" // do not queue error messages, because firstError reads the log right after a failure
-	conf, err := nginxconf.Render(&model.Model{Settings: routing.Settings(c), Listeners: routing.Listeners(c)}, layout)
+	conf, err := nginxconf.Render(served, layout)
 	if err != nil {
 		return layout, "", err
 	}
 	return layout, paths.Conf, os.WriteFile(paths.Conf, conf.Text, 0o640)
-}
-
-// sendRequests sends one HTTP and one HTTPS request. It uses the Unix sockets of `headgate explain`, on which nginx runs the same TLS
-// handshake and router as on a real listener.
-func sendRequests(ctx context.Context, layout nginxconf.Layout) error {
-	explainer := luapush.Explainer{HTTPSocket: layout.ExplainSocket(model.HTTP), HTTPSSocket: layout.ExplainSocket(model.HTTPS)}
-	address := netip.MustParseAddrPort("127.0.0.1:1") // a made-up address for both ends, which only appears in the PROXY protocol header
-	for _, scheme := range []model.Scheme{model.HTTP, model.HTTPS} {
-		response, err := explainer.Explain(ctx, luapush.Probe{
-			TLS: scheme == model.HTTPS, ServerName: "trial.invalid", Client: address, Listener: address,
-			Method: http.MethodGet, Target: "/", Header: []string{"Host: trial.invalid"},
-		})
-		if err != nil {
-			return fmt.Errorf("%s request: %w", scheme, err)
-		}
-		// Router is the Lua router's report, so nil means that the router did not run.
-		if response.Router == nil || response.Status == http.StatusInternalServerError {
-			return fmt.Errorf("%s request: the router has failed with status %d", scheme, response.Status)
-		}
-	}
-	return nil
 }
 
 // errorLine matches a line of nginx's log, such as "[error] 12#12: *3 message". It skips the IDs of the process, thread and

@@ -25,7 +25,9 @@ import (
 
 // managedUpgrade returns the Upgrade for an nginx that is the daemon's child. h gives access to the daemon's configuration and its nginx.
 func managedUpgrade(h *component.Host) Upgrade {
-	return Upgrade{Config: h.Config, Proxy: h.ProxyProcess(), Control: h.Proxy}
+	c := h.Config
+	c.TLS = h.CurrentConfig().TLS
+	return Upgrade{Config: c, Proxy: h.ProxyProcess(), Control: h.Proxy}
 }
 
 // upgradeFromDaemon performs an upgrade that the daemon itself has decided on, in either mode.

@@ -14,6 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/config"
+	"headgate/config/configmap"
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
@@ -100,7 +103,15 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, runningS
 	if err != nil {
 		return err
 	}
-	missingInNew, err := Trial{Installation: newNginx, User: u.Config.Proxy.User}.Run(ctx)
+	explainSocket := nginxconf.Layout{ControlSocket: paths.ControlSocket}.ExplainSocket(model.HTTPS)
+	handshakes, err := workingHandshakes(ctx, paths.StateLog, explainSocket)
+	if err != nil {
+		return err
+	}
+	stored, _ := configmap.Load(u.Config) // Without the ConfigMap's values, the settings of the file apply.
+	trial := Trial{Installation: newNginx, User: u.Config.Proxy.User, handshakes: handshakes}
+	trial.tls = configmap.Restore(u.Config, stored).Config.TLS
+	missingInNew, err := trial.Run(ctx)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,8 @@ type LoadedFiles struct {
 	Binaries map[string]bool `json:"binaries"`
 	// LuaLibraries has the CRC-32 that each file had when nginx loaded it.
 	LuaLibraries map[string]uint32 `json:"luaLibraries"`
+	// Authorities are the bundles and folders of the host's CAs. The value is true if the content has changed since a worker loaded it.
+	Authorities map[string]bool `json:"authorities,omitempty"`
 }
 
 // LoadedFiles asks an nginx worker which files it has loaded. The call fails if the proxy runs the Lua code of release 0.4 or older.

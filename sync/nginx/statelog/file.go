@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -57,4 +58,27 @@ func (l *Log) takeLock() error {
 	}
 	l.lock = f
 	return nil
+}
+
+// ReadObjects returns the bodies of the objects whose names begin with prefix, by the rest of the name. It takes no lock and repairs
+// nothing, so any process may call it while the daemon writes.
+func ReadObjects(path, prefix string) (map[string][]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, fmt.Errorf("open the state log: %w", err)
+	}
+	defer f.Close()
+	replayed, err := readLog(f)
+	if err != nil {
+		return nil, err
+	}
+	objects := map[string][]byte{}
+	for pointer, hash := range replayed.pointers {
+		if name, ok := strings.CutPrefix(pointer, prefix); ok {
+			if objects[name], err = replayed.bodies[hash].read(f); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return objects, nil
 }

@@ -2,6 +2,7 @@ package proxies_test
 
 import (
 	"crypto/tls"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -70,4 +71,37 @@ func TestTheProxyTrustsTheAuthoritiesOfTheDaemon(t *testing.T) {
 		e.Start()
 		expect(t, e, http.StatusBadGateway)
 	})
+}
+
+func TestOnlyAChangeOfLoadedAuthoritiesReplacesNginx(t *testing.T) {
+	t.Parallel()
+	e, caFile := edgeWithSystemTrust(t)
+	company, other := product.Read(t, caFile), string(product.CertificatePEM(product.Issue(t, nil, "other")))
+	e.Env = append(e.Env, "SSL_CERT_FILE="+caFile)
+	e.Start()
+	e.Settle(t)
+	install := func(bundle string) {
+		product.Must(t, os.WriteFile(caFile+".new", []byte(bundle), 0o644))
+		product.Must(t, os.Rename(caFile+".new", caFile))
+	}
+	expectUpToDate := func(bundle string) {
+		t.Helper()
+		install(bundle)
+		report := strings.ReplaceAll(e.queryControlSocket(t, "/v1/files").Body, `\/`, "/")
+		if !strings.Contains(report, fmt.Sprintf("%q:false", caFile)) {
+			t.Errorf("nginx would be replaced needlessly: %s", report)
+		}
+	}
+	awaitStatus := func(status int) {
+		t.Helper()
+		product.Eventually(t, func() error { return e.client.Get(t.Context(), "https://app.test/").Expect(status) })
+	}
+	expectUpToDate(company + other) // no worker has needed the bundle yet
+	awaitStatus(http.StatusOK)
+	expectUpToDate(company + other) // a new file with the same content
+
+	install(other)
+	awaitStatus(http.StatusBadGateway)
+	install(company)
+	awaitStatus(http.StatusOK)
 }

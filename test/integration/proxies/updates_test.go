@@ -2,6 +2,9 @@ package proxies_test
 
 import (
 	"bufio"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
 	"fmt"
 	"net/http"
 	"os"
@@ -87,6 +90,23 @@ end
 const brokenTLS = `package.preload["ngx.ssl"] = function()
     return setmetatable({}, { __index = function() return error end })
 end
+`
+
+const brokenBalancer = `package.preload["ngx.balancer"] = function(name)
+    local balancer = dofile(package.searchpath(name, package.path))
+    function balancer.set_current_peer() return nil, "regression" end
+    return balancer
+end
+`
+
+// strictOpenSSL refuses RSA keys of fewer than 3072 bits.
+const strictOpenSSL = `openssl_conf = modules
+[modules]
+ssl_conf = tls
+[tls]
+system_default = policy
+[policy]
+CipherString = DEFAULT@SECLEVEL=3
 `
 
 // awaitCondition waits until the status has a health condition with this code and text. It then checks that the metric for a pending update
@@ -178,10 +198,41 @@ func TestUpgradesByHand(t *testing.T) {
 	u.install(t, luaLibrary, brokenTLS)
 	u.expectCommand(t, "proxy upgrade", exitFailure, "cannot serve: lua entry thread aborted")
 
+	u.install(t, luaLibrary, brokenBalancer)
+	u.expectCommand(t, "proxy upgrade", exitFailure, "request to a test backend")
+
 	u.install(t, luaLibrary, luaWithoutFeature("overload"))
 	u.expectCommand(t, "proxy upgrade", exitFailure, "lacks features that are in use: overload")
 	u.awaitCondition(t, health.ProxyUpdateFailed, "failed", "overload")
 	master := u.Status(t).Proxy.MasterPID
 	u.expectCommand(t, "proxy upgrade --force", exitSuccess, "Warning: the new nginx lacks features that are in use: overload")
 	u.awaitNewMaster(t, master)
+}
+
+func TestOnlyACertificateThatWorksCanBlockAnUpdate(t *testing.T) {
+	t.Parallel()
+	u := startUpdatableGateway(t, autoUpgradeOff)
+	u.Stop()
+	u.install(t, "openssl.cnf", "")
+	wrapper := product.WrapProxy(t, u.Path("nginx"), map[string]string{"OPENSSL_CONF": u.Path("openssl.cnf")})
+	u.Env = append(u.Env, "HEADGATE_PROXY_BINARY="+wrapper)
+	u.Start()
+	u.SkipErrorLogCheck = true // OpenSSL complains about the key after the forced switch
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	product.Must(t, err)
+	certificate := product.Sign(t, nil, key, &x509.Certificate{DNSNames: []string{"unserved.test", "web.test"}})
+	u.Write("tls.yaml", u.httpRoute(t, "ecdsa", ""), product.TLSSecret("rsa", certificate),
+		`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: secure}, spec: {ingressClassName: headgate,
+ tls: [{hosts: [web.test], secretName: rsa}],
+ rules: [{host: web.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`)
+	u.Settle(t)
+	u.expectCommand(t, "proxy upgrade", exitSuccess, "nginx was replaced")
+
+	u.install(t, "openssl.cnf", strictOpenSSL)
+	u.expectCommand(t, "proxy upgrade", exitFailure, "default/rsa (RSA 2048")
+	product.Must(t, u.client.Get(t.Context(), "https://web.test/").Expect(http.StatusOK))
+
+	u.expectCommand(t, "proxy upgrade --force", exitSuccess, "nginx was replaced")
+	u.Settle(t)
+	u.expectCommand(t, "proxy upgrade", exitSuccess, "nginx was replaced") // the key fails with the running nginx too
 }
