@@ -1,6 +1,7 @@
 package configmap
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -94,7 +95,7 @@ func TestAMissingConfigMapStopsOnlyANewHost(t *testing.T) {
 	file.StateDir = t.TempDir()
 	simulateStart := func(s *snapshot.Snapshot) Result {
 		kept, err := Load(file)
-		if err != nil {
+		if err != nil && !errors.Is(err, ErrNotStored) {
 			t.Fatal(err)
 		}
 		return Apply(file, s, Restore(file, kept).Kept, nil)
