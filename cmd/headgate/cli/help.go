@@ -22,12 +22,16 @@ func (g commandGroup) allNames() []string    { return strings.Fields(g.common + 
 // commandGroups lists every public command, including those that the build for this operating system lacks.
 func commandGroups() []commandGroup {
 	return []commandGroup{
-		{"Set up", "bootstrap init join migrate", "rbac crd webhook scrape-config"},
-		{"Look", "status routes explain backends services certificates vip top dashboard", "gateways reach members bgp version"},
-		{"Check", "doctor lint", "check diff compare support-bundle"},
-		{"Operate", "reload drain undrain backup restore", "accept gossip clusters token log-level proxy"},
-		{"Manifests", "", "apply get delete rollback render plugin"},
-		{"Run by systemd", "", "run stream"},
+		{title: "Set up", common: "bootstrap init join migrate", rare: "rbac crd webhook scrape-config"},
+		{
+			title:  "Look",
+			common: "status routes explain backends services certificates vip top dashboard",
+			rare:   "gateways reach members bgp version",
+		},
+		{title: "Check", common: "doctor lint", rare: "check diff compare support-bundle"},
+		{title: "Operate", common: "reload drain undrain backup restore", rare: "accept gossip clusters token log-level proxy"},
+		{title: "Manifests", rare: "apply get delete rollback render plugin"},
+		{title: "Run by systemd", rare: "run stream"},
 	}
 }
 

@@ -52,7 +52,7 @@ func TestMacBuildHasNoLinuxOnlyCode(t *testing.T) {
 }
 
 // In the build for macOS, each command that needs Linux is a stub that only prints an error. The names of those stubs come from the list
-// commandGroups in root.go. The reference page is generated from the real commands on Linux, so the list and the page must name the same
+// commandGroups in help.go. The reference page is generated from the real commands on Linux, so the list and the page must name the same
 // commands.
 func TestEveryHostCommandHasAStub(t *testing.T) {
 	findNames := func(pattern, text string) (names []string) {
@@ -64,9 +64,9 @@ func TestEveryHostCommandHasAStub(t *testing.T) {
 	}
 	reference := readRepoFile(t, "docs/reference/cli.md")
 	onLinux := findNames(`(?m)^## headgate (\S+)$`, reference)
-	listed := findNames(`commands: "(.+)"`, readRepoFile(t, "cmd/headgate/cli/root.go"))
+	listed := findNames(`(?:common|rare): +"([^"]+)"`, readRepoFile(t, "cmd/headgate/cli/help.go"))
 	if len(listed) == 0 || !slices.Equal(listed, onLinux) {
-		t.Errorf("commandGroups in cmd/headgate/cli/root.go lists\n%v\nbut Linux has the commands\n%v", listed, onLinux)
+		t.Errorf("commandGroups in cmd/headgate/cli/help.go lists\n%v\nbut Linux has the commands\n%v", listed, onLinux)
 	}
 	if strings.Contains(reference, "needs an edge host, which runs Linux") { // the message of a stub
 		t.Error("the build for Linux contains a stub: add the command to Commands in cmd/headgate/host")
