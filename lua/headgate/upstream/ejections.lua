@@ -216,6 +216,11 @@ function _M:set_silence(peer_key, ends_at, stage)
     end
 end
 
+--- End an ejection in all workers.
+function _M:end_early(peer_key, now)
+    self:set_silence(peer_key, now, 0)
+end
+
 --- Return a peer's latest ejection. Unlike ejected_until(), this also returns an ejection that has ended.
 -- @treturn number|nil the end of that ejection, which may be in the past
 -- @treturn number|nil its stage, if the peer was silent

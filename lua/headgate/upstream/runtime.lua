@@ -323,6 +323,19 @@ local function unblock_full_peers(self)
     return changed
 end
 
+-- Panic mode has ignored these ejections, because the peers probably shared a cause such as this host's link. They must not take effect
+-- just because those of other peers have expired first. A peer that still fails is ejected again.
+local function end_ignored_ejections(self, now)
+    for _, peer in ipairs(self.ejected_peers) do
+        if not peer.silence then
+            self.registry.ejections:end_early(key_of(self, peer), now)
+            peer.ejected_until = now
+        end
+    end
+    end_expired_ejections(self, now)
+    self:update_blocked()
+end
+
 --- End expired ejections, advance slow starts, and unblock peers that are below their limit again.
 function runtime:advance_temporary_states()
     local now = self.registry.now()
@@ -333,7 +346,11 @@ function runtime:advance_temporary_states()
     end
     changed = unblock_full_peers(self) or changed
     if changed then
+        local had_panic = self.panic
         self:update_blocked()
+        if had_panic and not self.panic then
+            end_ignored_ejections(self, now)
+        end
     end
 end
 
@@ -367,9 +384,9 @@ function runtime:refresh_peer(peer)
     local key = key_of(self, peer)
     local ejected_until, published_silence = shared_health:latest(key)
     local changed = false
-    -- Step 1: adopt the peer's latest ejection, if it has not ended yet. If this worker knows the peer as silent (peer.silence), also adopt
-    -- an end that has passed. The probing worker announces a recovery that way: it moves the end of the ejection to the current time.
-    if ejected_until and (peer.silence or ejected_until > self.registry.now()) then
+    -- Step 1: adopt the peer's latest ejection, if it has not ended yet. If this worker knows the peer as ejected, also adopt an end that
+    -- has passed, because that is how another worker ends an ejection early.
+    if ejected_until and (peer.ejected_until or ejected_until > self.registry.now()) then
         changed = ejected_until ~= peer.ejected_until
         peer.ejected_until = ejected_until
         set(peer, "silence", published_silence)

@@ -7,7 +7,7 @@ local unblocked, reader = peers_fixture.unblocked_addresses, peers_fixture.reade
 local ADDRESSES = { "a:1", "b:1", "c:1", "d:1" }
 
 describe("passive health checking", function()
-    -- Fail all requests for 40 s, and let another minute pass. check(runtime) runs once a second.
+    -- Fail all requests for 40 s, and let another minute pass. check(runtime, has_link) runs once a second.
     local function lose_link(config, check)
         local proxy = peers_fixture.proxy()
         local worker = peers_fixture.worker(proxy)
@@ -24,15 +24,15 @@ describe("passive health checking", function()
             for _, address in ipairs(second <= 40 and config.peers or {}) do
                 worker:finished("u", 502, reader({ upstream_addr = address, upstream_header_time = "-" }))
             end
-            check(runtime)
+            check(runtime, second > 40)
         end
         assert.is_true(draws >= #config.peers, "the outage must cause ejections")
         return runtime
     end
 
-    it("keeps half of the peers in use during and after a loss of the link", function()
-        local recovered = lose_link({ peers = ADDRESSES }, function(runtime)
-            assert.is_true(#unblocked(runtime) >= 2)
+    it("uses all peers as soon as a lost link is back", function()
+        local recovered = lose_link({ peers = ADDRESSES }, function(runtime, has_link)
+            assert.is_true(#unblocked(runtime) >= (has_link and #ADDRESSES or 2))
         end)
         assert.same(ADDRESSES, unblocked(recovered))
     end)
