@@ -2,6 +2,7 @@ package endtoend
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net"
 	"net/http"
@@ -12,10 +13,15 @@ import (
 
 	"headgate/internal/retry"
 	"headgate/test/kit/apiserver"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
 const stickySite = `
+---
+apiVersion: v1
+kind: Namespace
+metadata: {name: headgate-system}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
@@ -38,6 +44,12 @@ spec:
   rules: [{backendRefs: [{name: web, port: 80}], sessionPersistence: {%s}}]
 `
 
+func podOf(response httpclient.Response) string {
+	var echo apiserver.Echo
+	_ = json.Unmarshal([]byte(response.Body), &echo) // An error page names no pod.
+	return echo.Pod
+}
+
 func TestUpgradeOfTheGatewayCRDs(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t, apiserver.WithPods())
@@ -59,14 +71,14 @@ func TestUpgradeOfTheGatewayCRDs(t *testing.T) {
 	cookieByPod := map[string]string{}
 	product.Until(t, "both pods have a session", func() bool {
 		if got, _ := g.get(url); got.Status == http.StatusOK {
-			cookieByPod[got.Echo.Name], _, _ = strings.Cut(got.Header.Get("Set-Cookie"), ";")
+			cookieByPod[podOf(got)], _, _ = strings.Cut(got.Header.Get("Set-Cookie"), ";")
 		}
 		return len(cookieByPod) == 2
 	})
 	checkSessions := func() {
 		for pod, cookie := range cookieByPod {
 			got := g.HTTPClient().Get(t.Context(), url, "Cookie: "+cookie)
-			if got.Status != http.StatusOK || got.Echo.Name != pod || got.Header.Get("Set-Cookie") != "" {
+			if got.Status != http.StatusOK || podOf(got) != pod || got.Header.Get("Set-Cookie") != "" {
 				t.Errorf("the session on %s is lost: %+v", pod, got)
 			}
 		}
@@ -105,9 +117,9 @@ func TestUpgradeOfTheGatewayCRDs(t *testing.T) {
 	})
 	g.Stop()
 	g.Start()
+	g.Settle(t)
 	product.AwaitText(t, warning, status)
 	underLoad(func() {
-		g.Settle(t)
 		product.AwaitText(t, `"HTTPRouteRetryCodes"`, read("gatewayclasses/edge"))
 		cluster.Apply(t, fmt.Sprintf(stickyRoute, "cookie: {name: cart}"))
 		product.Until(t, "the warning ends", func() bool { return !strings.Contains(status(), warning) })
