@@ -66,7 +66,7 @@ func describeRole(suffix string) string {
 	case gatewayRole:
 		return "Gateway API. It is read once a GatewayClass names headgate."
 	case gatewayServicesRole:
-		return "A Service for each Gateway with spec.infrastructure. Whoever has this role can redirect the traffic of any Service."
+		return "A Service for each Gateway with spec.infrastructure. Without its admission policy, this role can redirect any Service."
 	case companionsRole:
 		return "Companion Services. Whoever has this role can open a NodePort to any pod that the role covers."
 	case companionLeaseRole:

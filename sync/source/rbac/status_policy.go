@@ -22,8 +22,9 @@ func (o Options) statusPolicies() []string {
 	// Each policy is followed by its binding, and is named after the role that it restricts, such as statusRole.
 	text := fmt.Sprintf(statusPolicyTemplate+policyBindingTemplate, o.Account.policyName(statusRole), o.Account.userName())
 	if o.GatewayServices { // headgate may also write a Service for each Gateway.
+		lease := o.CompanionLease()
 		text += "---\n" + fmt.Sprintf(gatewayServicesPolicyTemplate+policyBindingTemplate,
-			o.Account.policyName(gatewayServicesRole), o.Account.userName(), snapshot.CompanionLabel)
+			o.Account.policyName(gatewayServicesRole), o.Account.userName(), snapshot.CompanionLabel, lease.Namespace, lease.Name)
 	}
 	return strings.Split(text, "---\n")
 }
@@ -64,8 +65,8 @@ spec:
       expression: request.resource.resource != 'events' || dyn(oldObject).?reportingController.orValue('') == 'headgate.io/gateway'
 `
 
-// gatewayServicesPolicyTemplate takes the same two arguments, and a third: the label that marks companions. Companions are the NodePort
-// Services that headgate creates to reach pods.
+// gatewayServicesPolicyTemplate takes the same two arguments, the label of companions, and the namespace and name of their Lease.
+// Whoever creates an object can make up its owner, so the policy also limits names and specs.
 const gatewayServicesPolicyTemplate = `# This policy limits --gateway-services to objects that a Gateway owns, and to companions.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -77,16 +78,33 @@ spec:
     namespaceSelector: {}
     objectSelector: {}
     resourceRules:
-      - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [UPDATE, DELETE], scope: "*"}
-      - {apiGroups: [discovery.k8s.io], apiVersions: [v1], resources: [endpointslices], operations: [UPDATE, DELETE], scope: "*"}
+      - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [CREATE, UPDATE, DELETE], scope: "*"}
+      - {apiGroups: [discovery.k8s.io], apiVersions: [v1], resources: [endpointslices], operations: [CREATE, UPDATE, DELETE], scope: "*"}
   matchConditions:
     - name: written-by-headgate
       expression: request.userInfo.username == '%[2]s'
+  variables:
+    - name: versions
+      expression: "[oldObject, object].filter(v, v != null)"
+    - name: ofGateway
+      expression: variables.versions.all(v, has(v.metadata.ownerReferences) && v.metadata.ownerReferences.exists(o, o.kind == 'Gateway'))
+    # Only an account with the roles of --companions may hold their Lease, and those roles have a policy of their own.
+    - name: companion
+      expression: >-
+        request.resource.resource == 'services' && variables.versions.all(v, has(v.metadata.labels) && '%[3]s' in v.metadata.labels) &&
+        authorizer.group('coordination.k8s.io').resource('leases').namespace('%[4]s').name('%[5]s').check('update').allowed()
   validations:
     - message: headgate may write only Services and EndpointSlices that a Gateway owns, and companions
+      expression: variables.ofGateway || variables.companion
+    - message: the Service of a Gateway must be named *-headgate, and have the type ClusterIP, no selector and no new externalIPs
       expression: >-
-        has(oldObject.metadata.ownerReferences) && oldObject.metadata.ownerReferences.exists(o, o.kind == 'Gateway') ||
-        request.resource.resource == 'services' && has(oldObject.metadata.labels) && '%[3]s' in oldObject.metadata.labels
+        !variables.ofGateway || object == null || request.resource.resource != 'services' ||
+        object.metadata.name.endsWith('-headgate') && dyn(object).spec.type == 'ClusterIP' && !has(dyn(object).spec.selector) &&
+        (!has(dyn(object).spec.externalIPs) || oldObject != null && dyn(object).spec.?externalIPs == dyn(oldObject).spec.?externalIPs)
+    - message: the EndpointSlice of a Gateway must belong to a Service that is named *-headgate
+      expression: >-
+        object == null || request.resource.resource != 'endpointslices' ||
+        object.metadata.?labels[?'kubernetes.io/service-name'].orValue('').endsWith('-headgate')
 `
 
 const policyBindingTemplate = `---

@@ -223,7 +223,15 @@ func (f companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Servi
 		Namespaces: []string{f.namespace}, WritesStatus: true, GatewayServices: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status",
 		Account: rbac.Account{Namespace: "headgate-system", Name: "green"},
 	}, "")))
-	product.Eventually(t, func() error { return create(setGatewayOwner) })
+	product.Eventually(t, func() error {
+		return create(func(s *corev1.Service) {
+			setGatewayOwner(s)
+			s.Name = "shop-headgate"
+			s.Spec = corev1.ServiceSpec{Ports: s.Spec.Ports}
+		})
+	})
+	product.Until(t, "a made-up owner lifts no limit of a companion", func() bool { return deniedByPolicy(create(setGatewayOwner)) })
+	product.Must(t, create(func(*corev1.Service) {}))
 }
 
 // checkRefusals checks that the host reports why it cannot create a companion: the Service has no selector, the name is taken,

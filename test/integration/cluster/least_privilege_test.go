@@ -245,6 +245,7 @@ func (f leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
 	awaitText(t, "that a Gateway owns", func() any {
 		return client.CoreV1().Services(bank).Delete(t.Context(), "ledger", metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
 	})
+	checkGatewayServicesPolicy(t, client, bank)
 
 	// `headgate doctor` must warn only once the admission policy has been deleted.
 	const warning = "can change the annotations of an Ingress"
@@ -255,6 +256,39 @@ func (f leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
 	policies := f.Client.AdmissionregistrationV1().ValidatingAdmissionPolicies()
 	product.Must(t, policies.Delete(t.Context(), "headgate-status.headgate-system", metav1.DeleteOptions{}))
 	product.AwaitText(t, warning, findings)
+}
+
+func checkGatewayServicesPolicy(t *testing.T, client kubernetes.Interface, namespace string) {
+	const (
+		services       = "/api/v1/namespaces/%s/services"
+		endpointSlices = "/apis/discovery.k8s.io/v1/namespaces/%s/endpointslices"
+		owner          = ", ownerReferences: [{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, name: shop, uid: u}]"
+	)
+	service := func(metadata, spec string) string { return "metadata: {name: " + metadata + "}\nspec: {ports: [{port: 80}], " + spec + "}" }
+	slice := func(service, owner string) string {
+		return "metadata: {name: extra, labels: {kubernetes.io/service-name: " + service + "}" + owner + "}\naddressType: IPv4"
+	}
+	for _, c := range []struct {
+		path, object string
+		allowed      bool
+	}{
+		{services, service("shop-headgate"+owner, ""), true},
+		{services, service("shop-headgate", ""), false},
+		{services, service("database"+owner, ""), false},
+		{services, service("shop-headgate"+owner, "externalIPs: [198.51.100.7]"), false},
+		{services, service("shop-headgate"+owner, "type: NodePort"), false},
+		{services, service("shop-headgate"+owner, "selector: {app: ledger}"), false},
+		{services, service("headgate-np-ledger, labels: {"+snapshot.CompanionLabel+": ledger}", "type: NodePort"), false},
+		{endpointSlices, slice("shop-headgate", owner), true},
+		{endpointSlices, slice("shop-headgate", ""), false},
+		{endpointSlices, slice("ledger", owner), false},
+	} {
+		err := client.Discovery().RESTClient().Post().AbsPath(fmt.Sprintf(c.path, namespace)).Param("dryRun", metav1.DryRunAll).
+			SetHeader("Content-Type", "application/yaml").Body([]byte(c.object)).Do(t.Context()).Error()
+		if c.allowed && err != nil || !c.allowed && !deniedByPolicy(err) {
+			t.Errorf("want allowed=%t, got %v for:\n%s", c.allowed, err, c.object)
+		}
+	}
 }
 
 // oldServerGetsAWarning simulates Kubernetes 1.29 with a proxy that hides the API of admission policies.
