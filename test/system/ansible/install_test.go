@@ -72,9 +72,10 @@ func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {
 			t.Errorf("install.md lacks the role's line %q", line)
 		}
 	}
-	// The URL must follow the host's major version of Enterprise Linux (EL).
+	// Release 0.5 wrote a repository for Enterprise Linux (EL) 10, which does not exist, and makes dnf fail.
+	writeFile(t, filepath.Join(node.dir, "headgate-openresty.repo"), strings.Replace(got, "/rhel/9/", "/rhel/10/", 1))
 	node.vars["ansible_facts"] = map[string]any{"distribution_major_version": "10"}
-	if got := runWithFakeDNF("exit 1"); !strings.Contains(got, "/rhel/10/") {
+	if got := runWithFakeDNF("exit 1"); !strings.Contains(got, "/rhel/9/") || strings.Contains(got, "/rhel/10/") {
 		t.Errorf("a host with EL 10 got the repository:\n%s", got)
 	}
 }

@@ -7,7 +7,8 @@ edge_package_key: ""
 edge_package_state: present
 edge_allow_downgrade: false
 edge_apt_source: ""
-edge_openresty_repository: "https://openresty.org/package/rhel/{{ ansible_facts.distribution_major_version | default('$releasever') }}/$basearch"
+# OpenResty has no repository for a release after 9.
+edge_openresty_repository: "https://openresty.org/package/rhel/{{ [ansible_facts.distribution_major_version | default(9) | int, 9] | min }}/$basearch"
 edge_openresty_key: https://openresty.org/package/pubkey2.gpg
 
 edge_firewalld: false

@@ -37,7 +37,7 @@ argument_specs:
         default: ""
       edge_openresty_repository:
         description:
-          - Base URL of a dnf repository with OpenResty. The default is OpenResty's own for the host's major version of the RHEL family.
+          - Base URL of a dnf repository with OpenResty. The default is OpenResty's own for RHEL 9, also on later releases, which have none.
           - The role adds it only if dnf finds neither OpenResty nor nginx's Lua module. Empty leaves the repositories of the host alone.
         type: str
       edge_openresty_key:
