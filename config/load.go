@@ -48,10 +48,8 @@ func (h Host) Load(file string, overrides []Override, sourceRequirement SourceRe
 	if err != nil {
 		return Config{}, err
 	}
-	// First check the file's structure. An error without a key concerns the whole file, such as a syntax error.
 	errs := l.checkFile(text)
-	wholeFileInvalid := len(errs) > 0 && errs[0].Key == ""
-	if wholeFileInvalid || l.hasDuplicate {
+	if l.isUnreadable(errs) {
 		return Config{}, joinFieldErrors(errs) // viper cannot read the file, so all its keys would seem to be missing
 	}
 	errs = append(errs, l.checkNames()...)
@@ -121,6 +119,11 @@ type loader struct {
 	lines              map[string]int // the line number of each key in the file, by its lower-case name, such as "bgp.peers[0]"
 	// hasDuplicate is set if a key is written twice, which is invalid YAML.
 	hasDuplicate bool
+}
+
+// isUnreadable takes the errors of checkFile. An error without a key concerns the whole file, such as a syntax error.
+func (l *loader) isUnreadable(errs []*FieldError) bool {
+	return len(errs) > 0 && errs[0].Key == "" || l.hasDuplicate
 }
 
 // read returns the text of the configuration file, converted to UTF-8.

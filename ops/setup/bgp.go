@@ -5,8 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"go.yaml.in/yaml/v3"
-
 	"headgate/config"
 )
 
@@ -107,9 +105,5 @@ func writeBGP(b *bytes.Buffer, bgp config.BGP) {
 		return
 	}
 	b.WriteString("\n# The routers, and what they hear. With 'bfd: true' on a peer, that router drops a dead host within 200 ms.\n")
-	encoder := yaml.NewEncoder(b)
-	encoder.SetIndent(2)
-	if err := errors.Join(encoder.Encode(map[string]config.BGP{"bgp": bgp}), encoder.Close()); err != nil {
-		panic(err) // encoding strings and numbers cannot fail
-	}
+	writeSection(b, "bgp", bgp)
 }

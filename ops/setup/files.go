@@ -53,7 +53,7 @@ func CheckOverwrite(path string, policy OverwritePolicy) error {
 	if policy == Replace || HasNoSettings(text) {
 		return nil
 	}
-	return fmt.Errorf("%s %w: give --force to replace it (a copy is kept beside it)", path, ErrExists)
+	return fmt.Errorf("%s %w: give --force to replace it (a copy is kept beside it, and the settings that go are listed)", path, ErrExists)
 }
 
 // HasNoSettings reports whether a configuration is empty or has only comments, like the one that the package installs.

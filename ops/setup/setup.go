@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"go.yaml.in/yaml/v3"
+
 	"headgate/config"
 )
 
@@ -38,6 +40,8 @@ type Answers struct {
 	BGP config.BGP
 	// ACMEEmail turns on certificates from Let's Encrypt; "" leaves them off.
 	ACMEEmail string
+	// Previous supplies the addresses that the other answers do not replace.
+	Previous Previous
 }
 
 // BuildConfig builds and validates the configuration of the first host, for `headgate init`.
@@ -65,6 +69,7 @@ func (a Answers) BuildConfig() (config.Config, error) {
 		}
 	}
 	cfg.Gossip.Peers = withoutDuplicates(members)
+	a.Previous.keepMembership(&cfg, a)
 	return a.completeAndValidate(cfg)
 }
 
@@ -103,7 +108,8 @@ func (a Answers) completeAndValidate(cfg config.Config) (config.Config, error) {
 		return cfg, errors.New(
 			"no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR, or --standalone")
 	}
-	hasVIPs := len(cfg.VIP.All()) > 0
+	a.Previous.keepAddresses(&cfg)
+	hasVIPs := cfg.UsesVIPs()
 	if !hasVIPs && len(a.Peers) > 0 {
 		return cfg, errors.New("there are members and no VIP to share with them: give --vip ADDRESS")
 	}
@@ -112,7 +118,11 @@ func (a Answers) completeAndValidate(cfg config.Config) (config.Config, error) {
 	}
 	cfg.ACME.Email = a.ACMEEmail
 	cfg.Publish.Addresses = addressesToPublish(cfg.VIP.WithoutControlPlane()) // The VIP of the API servers serves no Ingresses.
-	return cfg, flattenErrors(cfg.Check())
+	err := flattenErrors(cfg.Check())
+	if err != nil && a.Previous.keepsAddresses() {
+		err = fmt.Errorf("%w\n--force keeps vip.controlPlane, loadBalancer and bgp: if they are the cause, edit them in the old file first", err)
+	}
+	return cfg, err
 }
 
 // addressesToPublish returns the VIPs without prefix lengths, as they appear in the status of Ingresses.
@@ -180,7 +190,9 @@ func RenderConfig(cfg config.Config) []byte {
 		b.WriteString("\n# An Ingress or Gateway with the annotation headgate.io/acme: \"true\" gets its certificates from Let's Encrypt.\n")
 		fmt.Fprintf(&b, "acme:\n  email: %s\n", config.Quote(cfg.ACME.Email))
 	}
-	if cfg.LoadBalancer.DirectReturn {
+	if cfg.LoadBalancer.Enabled() {
+		writeLoadBalancer(&b, cfg)
+	} else if cfg.LoadBalancer.DirectReturn {
 		b.WriteString(`
 # Services of type LoadBalancer need pools of addresses. With externalTrafficPolicy: Local, their pods see the client IP.
 loadBalancer:
@@ -188,7 +200,7 @@ loadBalancer:
   # pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]
 `)
 	}
-	if len(cfg.VIP.All()) == 0 {
+	if !cfg.UsesVIPs() {
 		b.WriteString(`
 # To share an address with other hosts: 'headgate init --force' with --vip, --interface and --member.
 `)
@@ -210,6 +222,25 @@ loadBalancer:
 	writeVIP(&b, cfg.VIP, defaults.VIP)
 	writeBGP(&b, cfg.BGP)
 	return b.Bytes()
+}
+
+func writeLoadBalancer(b *bytes.Buffer, cfg config.Config) {
+	section := map[string]any{}
+	for _, key := range config.Default().Changes(cfg) {
+		if name, found := strings.CutPrefix(key.Name, "loadBalancer."); found {
+			section[name] = cfg.Value(key.Name)
+		}
+	}
+	b.WriteString("\n# The addresses for Services of type LoadBalancer. Use the same pools on all hosts.\n")
+	writeSection(b, "loadBalancer", section)
+}
+
+func writeSection(b *bytes.Buffer, name string, section any) {
+	encoder := yaml.NewEncoder(b)
+	encoder.SetIndent(2)
+	if err := errors.Join(encoder.Encode(map[string]any{name: section}), encoder.Close()); err != nil {
+		panic(err) // encoding strings and numbers cannot fail
+	}
 }
 
 func writeVIP(b *bytes.Buffer, v, defaults config.VIP) {

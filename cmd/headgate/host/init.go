@@ -32,6 +32,8 @@ type setupFlags struct {
 	acmeEmail  string
 	force      bool
 	start      bool
+
+	previous setup.Previous
 }
 
 func (f *setupFlags) addTo(cmd *cobra.Command) {
@@ -80,6 +82,15 @@ func (f *setupFlags) overwritePolicy() setup.OverwritePolicy {
 		return setup.Replace
 	}
 	return setup.KeepExisting
+}
+
+// readPrevious fails if the existing configuration must not be replaced.
+func (f *setupFlags) readPrevious() (err error) {
+	if err := setup.CheckOverwrite(f.configFile, f.overwritePolicy()); err != nil {
+		return err
+	}
+	f.previous, err = setup.ReadPrevious(f.configFile)
+	return err
 }
 
 // pathInConfigDir returns the absolute path of a file in the directory of the configuration file.
@@ -201,6 +212,9 @@ func newInit() *cobra.Command {
 passed as flags. Otherwise it lists the missing flags. It overwrites an edited configuration only with --force, and
 keeps a backup.
 
+--force prints each setting that goes. It keeps the control plane's VIP and the address pools, with their members and
+routers, unless options replace them or --group names another group.
+
 With a VIP it also creates the group's secret (gossip.key, mode 0640), and prints the 'headgate join' command for the
 next host. That command contains the secret: whoever reads it can take the VIPs.
 
@@ -209,8 +223,8 @@ yet: leave out --kubeconfig, and repeat the command with --kubeconfig and --forc
 
 With --bgp-peer, all healthy hosts announce the VIPs by BGP. Without it, one host answers ARP and NDP for each.
 
-Standard output is the manifest with headgate's permissions in the cluster, for kubectl apply; everything else goes to
-standard error. You do not need that manifest after 'headgate bootstrap'. init does not contact the cluster:
+Standard output is the manifest with headgate's permissions in the cluster; everything else goes to standard error.
+Do not apply that manifest after 'headgate bootstrap'. init does not contact the cluster:
 'headgate doctor' does.
 
 With --start, init also starts headgate, and prints neither the manifest nor the secret. Get the string for the next
@@ -245,7 +259,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if err := f.validate(); err != nil {
 		return cli.UsageError(err)
 	}
-	if err := setup.CheckOverwrite(f.configFile, f.overwritePolicy()); err != nil {
+	if err := f.readPrevious(); err != nil {
 		return cli.Failed(err)
 	}
 	if setup.IsTerminal(cmd.InOrStdin()) {
@@ -276,6 +290,8 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	answers := setup.Answers{
 		Kubeconfig: kubeconfigPath, Interface: f.iface, VIPs: f.vips, OwnAddress: f.address, Peers: f.members, GroupName: f.group, BGP: bgp,
 	}
+	f.previous = f.previous.ForInit(f.group)
+	answers.Previous = f.previous
 	answers.ControlPlane = controlPlane
 	answers.Standalone = f.standalone
 	answers.ACMEEmail = f.acmeEmail
@@ -405,10 +421,14 @@ func (f *setupFlags) writeFiles(w io.Writer, c config.Config, kubeconfig []byte)
 		}
 	}
 	backup, err := setup.WriteConfig(f.configFile, setup.RenderConfig(c))
-	if err == nil {
-		printWritten(w, f.configFile, backup)
+	if err != nil {
+		return err
 	}
-	return err
+	printWritten(w, f.configFile, backup)
+	for _, line := range f.previous.Describe(c) {
+		_, _ = fmt.Fprintln(w, "  "+line)
+	}
+	return nil
 }
 
 // printWritten tells the user that a file was written. It ignores errors, because a lost message must not fail the command.

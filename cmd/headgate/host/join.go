@@ -43,6 +43,9 @@ join writes the same files as init. The string does not contain the settings tha
 passwords. On a host in another subnet, override them with --bgp-peer. If you passed --acme-email to init, pass it
 to join, too.
 
+--force prints each setting that goes. A host that stays in its group keeps its address pools, and also the control
+plane's VIP unless the string has one. A host that moves to another group drops them.
+
 --show prints the string on a host that is already set up.
 
 Exit codes:
@@ -94,7 +97,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	if err := setup.CheckOverwrite(f.configFile, f.overwritePolicy()); err != nil {
+	if err := f.readPrevious(); err != nil {
 		return cli.Failed(err)
 	}
 	invitation.BGP, err = f.routers.ApplyTo(invitation.BGP) // the --bgp-* flags override the group's routers
@@ -156,7 +159,8 @@ func (f *joinFlags) buildConfig(invitation setup.Join, interfaceHints []string) 
 	if err := f.detectNetwork(interfaceHints); err != nil {
 		return c, nil, err
 	}
-	answers := setup.Answers{Interface: f.iface, OwnAddress: f.address, ACMEEmail: f.acmeEmail}
+	f.previous = f.previous.ForJoin(invitation, f.address)
+	answers := setup.Answers{Interface: f.iface, OwnAddress: f.address, ACMEEmail: f.acmeEmail, Previous: f.previous}
 	answers.Kubeconfig, kubeconfig, err = f.prepareKubeconfig()
 	if err != nil {
 		return c, nil, err

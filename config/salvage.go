@@ -1,0 +1,29 @@
+package config
+
+import (
+	"slices"
+	"strings"
+)
+
+// Salvage reads what it can from a file that may have mistakes, without validating it. keys lists the keys that the file sets, under their
+// current names. It fails only if the file as a whole cannot be read.
+func Salvage(file string) (c Config, keys []string, err error) {
+	l := &loader{file: file, lines: map[string]int{}}
+	text, err := l.read()
+	if err != nil {
+		return c, nil, err
+	}
+	if errs := l.checkFile(text); l.isUnreadable(errs) {
+		return c, nil, joinFieldErrors(errs)
+	}
+	c = Default()
+	l.merge(text, &c)
+	l.moveRenamed(&c)
+	keys = slices.DeleteFunc(keyNames(), func(key string) bool {
+		return l.lines[strings.ToLower(key)] == 0 && l.lines[strings.ToLower(FormerName(key))] == 0
+	})
+	for _, key := range keys {
+		c.MarkExplicit(key)
+	}
+	return c, keys, nil
+}
