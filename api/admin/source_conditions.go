@@ -32,6 +32,9 @@ func (s Status) sourceConditions() (list health.List) {
 	if s.Source.StoredCopyError != "" {
 		list.Add(health.HomeClusterUnavailable, "changes of all clusters wait for the home cluster: %s", s.Source.StoredCopyError)
 	}
+	if s.Source.FailedAPIServer != "" {
+		list.Add(health.KubeconfigServerDown, "%s", s.Source.describeFailedServer())
+	}
 	if s.Source.CARotated {
 		list.Add(health.ClusterCARotated, "the cluster %s", caRotatedSuffix)
 	}
@@ -45,6 +48,11 @@ func (s Status) sourceConditions() (list health.List) {
 			credential.Kind, verb, formatTime(credential.Expires))
 	}
 	return list
+}
+
+func (s Source) describeFailedServer() string {
+	return fmt.Sprintf("the kubeconfig's API server %s cannot be used, so this host reads %s; kubelets and kubectl have no such fallback",
+		s.FailedAPIServer, s.APIServer)
 }
 
 func (s Source) describeMissingPermissions() string {
@@ -135,6 +143,9 @@ func (c Cluster) conditions() (list health.List) {
 			list = append(list, health.New(health.SourceFailing, "%s", detail).About(c.Name))
 		}
 		list[0] = list[0].LoweringGrade(detail)
+	}
+	if c.Source.FailedAPIServer != "" {
+		list = append(list, health.New(health.KubeconfigServerDown, "cluster %s: %s", c.Name, c.Source.describeFailedServer()).About(c.Name))
 	}
 	if c.Source.CARotated {
 		list = append(list, health.New(health.ClusterCARotated, "cluster %s %s", c.Name, caRotatedSuffix).About(c.Name))

@@ -156,6 +156,8 @@ type Source struct {
 	// APIServer is the URL of the API server in use. OtherAPIServers are tried if it fails.
 	APIServer       string   `json:"apiServer,omitempty"`
 	OtherAPIServers []string `json:"otherApiServers,omitempty"`
+	// FailedAPIServer is the URL in the kubeconfig while that server is unusable and another one is in use.
+	FailedAPIServer string `json:"failedApiServer,omitempty"`
 	// MissingPermissions lists the RBAC permissions that the host needs but lacks, such as "watch services".
 	MissingPermissions []string `json:"missingPermissions,omitempty"`
 	// Credential is nil if the kubeconfig has no credential with a known expiry.

@@ -7,6 +7,7 @@ const (
 	SourceFailing          Code = "SourceFailing"
 	SourceUnreadable       Code = "SourceUnreadable"
 	KubeconfigNotInUse     Code = "KubeconfigNotInUse"
+	KubeconfigServerDown   Code = "KubeconfigServerDown"
 	CredentialExpiring     Code = "CredentialExpiring"
 	PermissionMissing      Code = "PermissionMissing"
 	HomeClusterUnavailable Code = "HomeClusterUnavailable"
@@ -50,6 +51,11 @@ func sourceKinds() []Kind {
 		{
 			Code: KubeconfigNotInUse, Severity: Warning, Degrades: true, Topic: TopicHost,
 			Meaning: "The kubeconfig on disk does not work, so the daemon still uses the previous one.",
+			Remedy:  RunDoctor,
+		},
+		{
+			Code: KubeconfigServerDown, Severity: Warning, Topic: TopicHost,
+			Meaning: "The API server or VIP in the kubeconfig cannot be used, so the host reads another API server of the cluster.",
 			Remedy:  RunDoctor,
 		},
 		{

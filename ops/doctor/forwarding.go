@@ -34,7 +34,7 @@ func (r *checker) checkForwarding(ctx context.Context) {
 	for _, o := range serviceStatus.Obstacles {
 		r.fail(o.Fix, "%s", o.Message)
 	}
-	r.checkForwardChains(ctx)
+	r.checkForwardChains(ctx, status.ControlPlane)
 	r.checkBlockedPorts(ctx)
 	// OffLink holds a service address that lies outside this host's subnets, or "" if there is none. The router usually reaches such an
 	// address through a VIP as the next hop. If host A owns that VIP and host B owns the service address, the packets reach the wrong host.
@@ -69,7 +69,7 @@ func (r *checker) checkForwarding(ctx context.Context) {
 //   - The port test (r.portTest). In this earlier check, the other hosts have tried to connect to the ports of this host.
 //   - The forwarded packets that were dropped in the last minute. The VIP process counts them, and returns the counts with the port test.
 //   - The default policies of the chains. The policy "drop" alone is only a warning, because a rule in the chain may accept the packets.
-func (r *checker) checkForwardChains(ctx context.Context) {
+func (r *checker) checkForwardChains(ctx context.Context, apiServers []vipclient.ControlPlaneEndpoint) {
 	chains, err := r.firewallChains(ctx)
 	if err != nil {
 		r.warn("run headgate doctor as root", "the firewall is not checked: %v", err)
@@ -114,6 +114,7 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 		r.warn(dropPolicyChains.AllowForwardingCommand(),
 			"forwarded packets are dropped by default, and no rule accepts those of TCP and UDP services: %s", shortList(dropPolicyChains))
 	}
+	unexplainedFailures = r.reportControlPlaneFailures(unexplainedFailures, apiServers)
 	// No drop explains the remaining failures, so their cause probably lies between this host and the pods.
 	if len(unexplainedFailures) > 0 {
 		fix := "headgate explain tcp://" + unexplainedFailures[0].Address.String() +
@@ -126,6 +127,31 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 		r.fail(fix, "%s, and no forward chain of this host has dropped a packet: the pods do not accept it, or their replies do not come back",
 			unexplainedFailures.describeFailure())
 	}
+}
+
+// reportControlPlaneFailures reports the failed connections to the control plane's VIP, and returns the other ones.
+func (r *checker) reportControlPlaneFailures(failures attempts, apiServers []vipclient.ControlPlaneEndpoint) (others attempts) {
+	var withoutServer, withServer attempts
+	for _, a := range failures {
+		isUp := func(e vipclient.ControlPlaneEndpoint) bool { return !e.Down && e.Address.Port() == a.Address.Port() }
+		switch {
+		case a.Address.Addr() != r.Config.VIP.ControlPlane.VIP():
+			others = append(others, a)
+		case slices.ContainsFunc(apiServers, isUp):
+			withServer = append(withServer, a)
+		default:
+			withoutServer = append(withoutServer, a)
+		}
+	}
+	if len(withoutServer) > 0 {
+		r.warn("install or start Kubernetes on a node of vip.controlPlane.nodes",
+			"no API server is up behind the control plane's VIP %s, which is normal until the first node is installed", withoutServer[0].Address)
+	}
+	if len(withServer) > 0 {
+		r.fail("let the control-plane nodes accept connections from the VIP, and route their replies to this host",
+			"%s, although an API server behind the control plane's VIP passes its health check", withServer.describeFailure())
+	}
+	return others
 }
 
 // checkBlockedPorts covers the service ports that a process on this host serves, instead of the kernel's forwarding. It warns if a firewall

@@ -50,7 +50,7 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 	// If the kubeconfig's API server does not respond, WorkingServer switches to one from serversFile that does.
 	workingConfig := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: serversFile}, clientConfig)
 	if workingConfig.Host != clientConfig.Host {
-		r.warn("repair that API server, or write another one into "+file,
+		r.warn("repair that API server or its load balancer (such as vip.controlPlane), or write another one into "+file,
 			"the API server %s cannot be used; headgate uses another one of the cluster, such as %s", clientConfig.Host, workingConfig.Host)
 	}
 	r.checkCluster(ctx, workingConfig)

@@ -47,6 +47,7 @@ func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 		// The kubeconfig on disk is unusable, but the connection that was made with the previous one still works fully.
 		PreviousKubeconfig: !kubeconfigUsable && connectionWorks,
 		CARotated:          h.CARotated,
+		FailedAPIServer:    withoutPassword(h.FailedServer),
 	}
 	for _, server := range h.OtherServers {
 		source.OtherAPIServers = append(source.OtherAPIServers, withoutPassword(server))

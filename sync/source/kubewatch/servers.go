@@ -190,6 +190,14 @@ func (k *knownServers) refreshLoop(ctx context.Context, sess *session, recheck t
 		} else if len(listed) > 0 {
 			k.add(sess.kubeconfigURL, listed)
 		}
+		if sess.failoverServer.IsValid() {
+			var kubeconfigServer netip.AddrPort
+			_, err := firstReady(ctx, sess.kubeconfig.config, []netip.AddrPort{kubeconfigServer}, sess.log)
+			sess.kubeconfigServerDown.Store(err != nil)
+			if err != nil {
+				pause = recheck // so that the warning ends soon after the repair
+			}
+		}
 		select {
 		case <-ctx.Done():
 			return

@@ -42,6 +42,8 @@ type session struct {
 	clusterUID     atomic.Pointer[string] // the UID that identifies the cluster; see Reading.Cluster
 	trackServers   func(context.Context)  // keeps the API servers and their CAs up to date
 
+	kubeconfigServerDown atomic.Bool // probed only after a failover
+
 	kubeconfigURL string // the server URL in the kubeconfig, which identifies the cluster
 	log           *slog.Logger
 	restConfig    *rest.Config

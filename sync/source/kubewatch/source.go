@@ -207,6 +207,8 @@ type Health struct {
 	// Server is the URL of the API server in use, and OtherServers are those that can replace it.
 	Server       string
 	OtherServers []string
+	// FailedServer is the URL in the kubeconfig while that server is unusable and another one is in use.
+	FailedServer string
 	// Credential is the token or client certificate in use.
 	Credential Credential
 	// UnknownCA is true while no trusted CA has signed the certificate of the API server, as after a rebuild of the cluster.
@@ -265,6 +267,9 @@ func whyKubeconfigIsPending(candidate, current *session) string {
 func (s *Source) healthOf(sess *session) Health {
 	h := sess.health.currentHealth()
 	h.Server = sess.restConfig.Host
+	if sess.kubeconfigServerDown.Load() {
+		h.FailedServer = sess.kubeconfigURL
+	}
 	h.CARotated = s.servers.predatesRotation(sess.kubeconfig)
 	h.Credential = *sess.credential.Load()
 	// sess.failoverServer is the API server that the session uses instead of the kubeconfig's own, or the zero value. After such a failover,
