@@ -58,7 +58,7 @@ type ACME struct {
 	// and no limit with other CAs.
 	CertificatesPerDomain int `mapstructure:"certificatesPerDomain" default:"0" range:"0–1000000" change:"restart"`
 
-	// Where account and certificates are stored in a cluster. headgate rbac lets the hosts write all Secrets there, so keep nothing else
+	// Where account and certificates are stored in a cluster. The hosts may write all Secrets there, so keep nothing else
 	// in it.
 	SecretNamespace string `mapstructure:"secretNamespace" default:"headgate-acme" values:"namespace" change:"restart" show:"plain"`
 

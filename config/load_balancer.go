@@ -28,8 +28,8 @@ type LoadBalancer struct {
 
 	// Address pools for Services of type LoadBalancer, as CIDRs or ranges. Use the same pools on all hosts. Without a pool, no such
 	// Service is served. To stop serving Services that already have an address, set [] explicitly. Optional fields are interface,
-	// autoAssign, avoidBuggyIPs, priority, namespaces, namespaceSelectors and serviceSelectors. Apply the output of headgate rbac when you
-	// add the first pool. When you first use namespaceSelectors, apply it again and restart the daemon.
+	// autoAssign, avoidBuggyIPs, priority, namespaces, namespaceSelectors and serviceSelectors. When you first use namespaceSelectors,
+	// restart the daemon. With minimal roles, run headgate bootstrap with this file then, and when you add the first pool.
 	Pools []Pool `mapstructure:"pools" values:"list of {name, addresses, …}" example:"[{name: lan, addresses: [192.0.2.20-192.0.2.29]}]" show:"plain"` // nil if the key is not written
 
 	// Also use the IPAddressPools of MetalLB in this namespace that an L2Advertisement or a

@@ -16,7 +16,7 @@ type Upstreams struct {
 	Deny []netip.Prefix `mapstructure:"deny" values:"list of CIDRs" example:"[10.96.0.0/12]" show:"plain"`
 
 	// Require a ReferenceGrant when an ExternalName Service, or a URL such as auth-url, names a Service of another namespace.
-	// Apply the output of headgate rbac again before you turn this on.
+	// Run headgate bootstrap before you turn this on.
 	RequireReferenceGrants bool `mapstructure:"requireReferenceGrants" example:"true" change:"restart"`
 
 	// How an endpoint is picked. The annotation load-balance of a Service or Ingress takes precedence.

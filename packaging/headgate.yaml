@@ -18,7 +18,7 @@
 #takeOverIngressNginx: true
 #compat: {ingressNginx: {configMap: ingress-nginx/ingress-nginx-controller}}
 
-# IngressClasses and GatewayClasses with this controller are served. Gateways need the roles of 'headgate rbac --gateway-api'.
+# IngressClasses and GatewayClasses with this controller are served. Gateways need the roles of 'headgate bootstrap'.
 #controllerNames: [headgate.io/ingress]
 
 # Export traces by OTLP/HTTP: a share of all requests, errors, and slow ones.

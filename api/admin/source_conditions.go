@@ -61,7 +61,7 @@ func (s Source) describeMissingPermissions() string {
 	if more := len(s.MissingPermissions) - maxShown; more > 0 {
 		text += fmt.Sprintf(" (and %d more)", more)
 	}
-	return "the roles do not allow this host to " + text + "; `headgate bootstrap` restores deleted roles and bindings"
+	return "the roles do not allow this host to " + text
 }
 
 // condition returns the reason why the source is not being read correctly. It returns false if there is no fault.
@@ -151,7 +151,8 @@ func (c Cluster) conditions() (list health.List) {
 		list = append(list, health.New(health.ClusterCARotated, "cluster %s %s", c.Name, caRotatedSuffix).About(c.Name))
 	}
 	if len(c.Source.MissingPermissions) > 0 {
-		list = append(list, health.New(health.PermissionMissing, "cluster %s: %s", c.Name, c.Source.describeMissingPermissions()).About(c.Name))
+		missing := health.New(health.PermissionMissing, "cluster %s: %s", c.Name, c.Source.describeMissingPermissions()).About(c.Name)
+		list = append(list, missing.WithRemedy("headgate bootstrap --endpoints-only  # against that cluster, with your usual flags"))
 	}
 	return list
 }

@@ -254,7 +254,7 @@ func readHeaderConfigMap(s *snapshot.Snapshot, name string) (string, error) {
 	case configMap == nil:
 		return "", fmt.Errorf("ConfigMap %s does not exist; create it", key)
 	case configMap.Forbidden:
-		return "", fmt.Errorf("ConfigMap %s may not be read; add it to sharedConfigMaps and apply the output of 'headgate rbac'", key)
+		return "", fmt.Errorf("ConfigMap %s may not be read; add it to sharedConfigMaps and run 'headgate bootstrap --config FILE'", key)
 	case configMap.Unreadable != "" || configMap.TooLarge:
 		return "", fmt.Errorf("ConfigMap %s cannot be used: %s", key, cmp.Or(configMap.Unreadable, "it is too large"))
 	}

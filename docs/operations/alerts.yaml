@@ -106,7 +106,7 @@ groups:
         expr: headgate_host_conditions{code="PermissionMissing"} > 0
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "The roles in the cluster lack a permission that this host uses. Run headgate doctor."}
+        annotations: {summary: "The roles in the cluster lack a permission that this host uses. Run headgate bootstrap with your usual flags."}
       - alert: HeadgateBuildsSlow
         expr: headgate_host_conditions{code="BuildSlow"} > 0
         for: 10m
@@ -151,7 +151,7 @@ groups:
       - alert: HeadgateCredentialExpiring
         expr: headgate_source_credential_expiring == 1
         labels: {severity: warning}
-        annotations: {summary: "The {{ $labels.kind }} in the kubeconfig expires soon. Create a new kubeconfig with headgate bootstrap --out."}
+        annotations: {summary: "The {{ $labels.kind }} in the kubeconfig expires soon. Run headgate doctor for the command that renews it, with --hosts for a per-host token."}
       - alert: HeadgateClusterHasProblems
         # A cluster that gets no traffic may be half built or already shut down.
         expr: headgate_cluster_problems > 0 and headgate_cluster_in_use == 1
@@ -167,7 +167,7 @@ groups:
         # HeadgateCredentialExpiring covers the home.
         expr: headgate_cluster_credential_expiring == 1 and headgate_cluster_home == 0
         labels: {severity: warning}
-        annotations: {summary: "The kubeconfig of cluster {{ $labels.cluster }} expires soon. Renew it with headgate bootstrap --out."}
+        annotations: {summary: "The kubeconfig of cluster {{ $labels.cluster }} expires soon. Run headgate doctor for the command that renews it, with --hosts for a per-host token."}
       - alert: HeadgateDeletionHeld
         expr: headgate_lossguard_held > 0
         labels: {severity: warning}

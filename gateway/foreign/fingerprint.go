@@ -203,7 +203,7 @@ func (o *Objects) whyNotConfirmed(replaced claim.Replaced) string {
 	}
 	name := claim.Target{Object: replaced.Object}.String() // such as "Middleware/shop/auth"
 	if why := o.whyUnreadable(replaced.Object); why != "" {
-		return fmt.Sprintf("%s cannot be read (%s); apply the output of 'headgate rbac', or write fingerprint: %s for it in headgate.yaml",
+		return fmt.Sprintf("%s cannot be read (%s); run 'headgate bootstrap --config FILE', or write fingerprint: %s for it in headgate.yaml",
 			name, why, Unchecked)
 	}
 	currentHashes := o.currentHashes(replaced.Object)

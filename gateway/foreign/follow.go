@@ -244,7 +244,7 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 		return failClosed("its list of originals is invalid; %s", convertAgain)
 	}
 	if why := d.whyUnreadable(key); why != "" {
-		return failClosed("its original %s cannot be read (%s); apply the output of 'headgate rbac'", key, why)
+		return failClosed("its original %s cannot be read (%s); run 'headgate bootstrap --config FILE'", key, why)
 	}
 	changedRef := failClosed("the access rules of its original %s have changed; %s", key, convertAgain)
 	if !definesRouting(key.Kind) { // a policy or filter, such as the Middleware of a Traefik entry point

@@ -243,8 +243,8 @@ func (a *allocator) checkPoolAccess(pool *Pool, req *request) error {
 	if restrictsNamespaces && !slices.Contains(pool.Namespaces, namespace) {
 		labels, known := a.namespaceLabels[namespace]
 		if !known && len(pool.NamespaceSelectors) > 0 {
-			return fmt.Errorf("pool %s selects namespaces by label, and Namespace %s has not been read; have the administrator apply "+
-				"`headgate rbac` and restart headgate", pool.Name, namespace)
+			return fmt.Errorf("pool %s selects namespaces by label, and Namespace %s has not been read; have the administrator run "+
+				"`headgate bootstrap` and restart headgate", pool.Name, namespace)
 		}
 		if !anyMatches(pool.NamespaceSelectors, labels) {
 			return fmt.Errorf("pool %s is not for namespace %s; ask for another pool", pool.Name, namespace)

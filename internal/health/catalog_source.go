@@ -61,12 +61,12 @@ func sourceKinds() []Kind {
 		{
 			Code: CredentialExpiring, Severity: Warning, Topic: TopicHost,
 			Meaning: "The token or certificate in the kubeconfig expires within 30 days, or has expired.",
-			Remedy:  "headgate bootstrap [--hosts NAMES] --out PATH",
+			Remedy:  "headgate doctor  # prints the command that renews the kubeconfig",
 		},
 		{
 			Code: PermissionMissing, Severity: Warning, Topic: TopicHost,
 			Meaning: "The roles lack a permission that the host uses, for example because a role binding was deleted. Open watches soon fail.",
-			Remedy:  RunDoctor,
+			Remedy:  "headgate bootstrap  # on your workstation, with your usual flags",
 		},
 		{
 			Code: HomeClusterUnavailable, Severity: Warning, Degrades: true, Topic: TopicHost,
@@ -91,7 +91,7 @@ func sourceKinds() []Kind {
 		{
 			Code: ClusterCARotated, Severity: Warning, Topic: TopicHost,
 			Meaning: "The cluster has published a new CA. The host trusts it, but its credentials may end with the rotation.",
-			Remedy:  "headgate bootstrap [--hosts NAMES] --out PATH",
+			Remedy:  "headgate doctor  # prints the command that renews the kubeconfig",
 		},
 		{
 			Code: StateTooOld, Severity: Warning, Degrades: true, Topic: TopicHost,

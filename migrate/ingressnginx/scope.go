@@ -145,7 +145,7 @@ func (m *migration) setNamespacesFromSelector() {
 	}
 	m.setKey("namespaces", "the namespaces that "+selectorFlag+" matches now", names...)
 	m.addFinding(Different, selectorFlag,
-		fmt.Sprintf("headgate has a fixed list, now %s; add each new namespace to the key namespaces, and apply 'headgate rbac' again",
+		fmt.Sprintf("headgate has a fixed list, now %s; add each new namespace to the key namespaces, and run 'headgate bootstrap'",
 			strings.Join(names, ", ")))
 }
 

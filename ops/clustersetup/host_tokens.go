@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"headgate/sync/source/rbac"
@@ -12,16 +13,12 @@ import (
 
 const hostSecretType = "headgate.io/host"
 
-// HostSecret returns the name of the empty Secret to which the tokens of one edge host are bound. The API server accepts them only while
-// that Secret exists, so deleting it revokes this host and no other.
-func HostSecret(account rbac.Account, host string) string { return account.Name + "-host-" + host }
-
 // bindToHost ensures that a host's Secret exists, and returns the reference with which to bind a token to it. An existing Secret is
 // kept, because the host uses its previous token until it gets the new kubeconfig.
 func (c *Cluster) bindToHost(ctx context.Context, account rbac.Account, host string) (*authenticationv1.BoundObjectReference, error) {
 	secret, err := c.createIfMissing(ctx, &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "v1", "kind": "Secret", "type": hostSecretType,
-		"metadata": map[string]any{"namespace": account.Namespace, "name": HostSecret(account, host)},
+		"metadata": map[string]any{"namespace": account.Namespace, "name": account.HostSecret(host)},
 	}})
 	if err != nil {
 		return nil, err
@@ -30,4 +27,36 @@ func (c *Cluster) bindToHost(ctx context.Context, account rbac.Account, host str
 		return nil, fmt.Errorf("%s exists, and its type is not %s: choose another name for the host", describe(secret), hostSecretType)
 	}
 	return &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Secret", Name: secret.GetName()}, nil
+}
+
+// PublishHosts returns the hosts that have a token of their own, and lets the account read their empty Secrets. Without that right, a host
+// with a shared token could not tell that its administrator relies on revoking single hosts.
+func (c *Cluster) PublishHosts(ctx context.Context, account rbac.Account) (hosts []string, err error) {
+	secrets, err := c.client.CoreV1().Secrets(account.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=" + hostSecretType})
+	if err != nil {
+		return nil, withAdvice("list the Secrets of the hosts", err)
+	}
+	var rules []any
+	for _, secret := range secrets.Items {
+		if host, ok := account.HostOf(secret.Name); ok {
+			hosts = append(hosts, host)
+			rules = append(rules, map[string]any{
+				"apiGroups": []any{""}, "resources": []any{"secrets"}, "resourceNames": []any{secret.Name}, "verbs": []any{"get"},
+			})
+		}
+	}
+	if len(hosts) == 0 {
+		return nil, nil
+	}
+	role := rbacObject("Role", account.Name+"-hosts")
+	role.SetNamespace(account.Namespace)
+	role.Object["rules"] = rules
+	if err := c.applyRole(ctx, role, Plan{Prune: true}); err != nil {
+		return nil, err
+	}
+	binding := rbacObject("RoleBinding", role.GetName())
+	binding.SetNamespace(account.Namespace)
+	binding.Object["roleRef"] = map[string]any{"apiGroup": role.GroupVersionKind().Group, "kind": "Role", "name": role.GetName()}
+	binding.Object["subjects"] = []any{map[string]any{"kind": "ServiceAccount", "namespace": account.Namespace, "name": account.Name}}
+	return hosts, c.applyBinding(ctx, binding)
 }

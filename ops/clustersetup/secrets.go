@@ -23,8 +23,8 @@ import (
 //
 // c.grantsOf returns the bindings that `headgate bootstrap` has created, in either mode. It omits the administrator's RoleBindings.
 
-// clusterObject returns a ClusterRole or a ClusterRoleBinding that has only a name.
-func clusterObject(kind, name string) *unstructured.Unstructured {
+// rbacObject returns a role or a binding that has only a name.
+func rbacObject(kind, name string) *unstructured.Unstructured {
 	o := &unstructured.Unstructured{}
 	o.SetGroupVersionKind(rbacv1.SchemeGroupVersion.WithKind(kind))
 	o.SetName(name)
@@ -47,7 +47,7 @@ func (c *Cluster) GrantsSecretsByNamespace(ctx context.Context, account rbac.Acc
 	if servesAllNamespaces {
 		markerRole = account.SecretsRole()
 	}
-	marker, err := c.get(ctx, clusterObject("ClusterRole", markerRole)) // nil if the role does not exist
+	marker, err := c.get(ctx, rbacObject("ClusterRole", markerRole)) // nil if the role does not exist
 	return marker != nil || bindsRole(bindings, account.NoSecretsRole()), err
 }
 
@@ -68,7 +68,7 @@ func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
 	if _, err := c.unbind(ctx, account, account.NoSecretsRole()); err != nil {
 		return err
 	}
-	noSecretsRole, err := c.get(ctx, clusterObject("ClusterRole", account.NoSecretsRole()))
+	noSecretsRole, err := c.get(ctx, rbacObject("ClusterRole", account.NoSecretsRole()))
 	if noSecretsRole == nil || err != nil {
 		return err
 	}

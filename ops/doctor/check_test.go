@@ -485,14 +485,14 @@ func TestKubeconfigCredentials(t *testing.T) {
 		"good": {rest.Config{BearerToken: tokenExpiringIn(90 * 24 * time.Hour)}, "ok the token is valid until 2027-02-27T06:00:00Z"},
 		"expires soon": {
 			rest.Config{BearerToken: tokenExpiringIn(48 * time.Hour)},
-			"warn the token expires on 2026-12-01T06:00:00Z, in 48h0m0s -> install -m 0640 NEW ",
+			"warn the token expires on 2026-12-01T06:00:00Z, in 48h0m0s -> headgate bootstrap…install -m 0640 ",
 		},
 		"expired": {rest.Config{BearerToken: tokenExpiringIn(-time.Hour)}, "fail the token expired on 2026-11-29T05:00:00Z -> "},
 		// A token file is renewed automatically, so its short lifetime causes no warning.
 		"renewed":   {rest.Config{BearerTokenFile: file}, "ok the token is valid until 2026-11-29T07:00:00Z"},
 		"no file":   {rest.Config{BearerTokenFile: file + "x"}, "fail the token file cannot be read"},
 		"opaque":    {rest.Config{BearerToken: "opaque"}, "ok the token has no expiry date"},
-		"anonymous": {rest.Config{}, "warn the kubeconfig holds no credentials… -> install -m 0640 NEW "},
+		"anonymous": {rest.Config{}, "warn the kubeconfig holds no credentials… -> headgate bootstrap…install -m 0640 "},
 		"no key": {
 			rest.Config{TLSClientConfig: rest.TLSClientConfig{CertData: []byte("x"), KeyData: []byte("secret-key")}},
 			"fail the client certificate cannot be used",

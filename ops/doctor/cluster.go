@@ -174,7 +174,8 @@ func fixForConnectionError(err error, serverURL string) string {
 	var invalid x509.CertificateInvalidError
 	switch {
 	case errors.As(err, &unknownAuthority):
-		return "write the cluster's CA into certificate-authority-data of the kubeconfig; after a rebuild, run headgate bootstrap --out NEW"
+		return "write the cluster's CA into certificate-authority-data of the kubeconfig; after a rebuild, make a new kubeconfig " +
+			"with headgate bootstrap and the flags of the old cluster, such as --secrets and --hosts"
 	case errors.As(err, &wrongHostname):
 		return "write a server URL whose host is in the API server's certificate, or set tls-server-name in the kubeconfig"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
@@ -187,7 +188,7 @@ func fixForConnectionError(err error, serverURL string) string {
 func (r *checker) fixForUnauthorized(serverURL string) string {
 	if strings.Contains(serverURL, "/k8s/clusters/") {
 		return "the server in the kubeconfig is Rancher's proxy, which by default refuses the tokens of ServiceAccounts: " +
-			"name the cluster's own API server, with headgate bootstrap --api-server https://NODE:6443 --out NEW"
+			"name the cluster's own API server, with " + r.hostTokenCommand("--api-server", "https://NODE:6443")
 	}
 	return r.replaceKubeconfigCommand()
 }
@@ -195,7 +196,7 @@ func (r *checker) fixForUnauthorized(serverURL string) string {
 // checkExcessPermissions warns if the credentials may do everything. An attacker on the gateway host would then control the cluster.
 func (r *checker) checkExcessPermissions(ctx context.Context, client kubernetes.Interface) {
 	if mayDoEverything, err := isAllowed(ctx, client, rbac.Rule{Group: "*", Resource: "*"}, "*"); err == nil && mayDoEverything {
-		r.warn("use the kubeconfig of headgate bootstrap --out NEW; if you already do, turn on RBAC in the cluster (microk8s enable rbac)",
+		r.warn("if the kubeconfig is from bootstrap, turn on RBAC in the cluster (microk8s enable rbac); otherwise: "+r.hostTokenCommand(),
 			"the credentials may do everything in the cluster: they are an administrator's, or the cluster does not enforce RBAC")
 	}
 }
@@ -205,20 +206,13 @@ func (r *checker) checkExcessPermissions(ctx context.Context, client kubernetes.
 func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
 	options := r.neededRoles(ctx, client) // the input from which rbac.Rules derives the rules, such as the features in use
 	options.Account = rbac.Account(kubewatch.AccountOf(config))
-	// An administrator may let headgate read Secrets only in chosen namespaces (`headgate rbac --secrets granted`). Detect that setup, so that
+	// An administrator may let headgate read Secrets only in chosen namespaces (--secrets granted). Detect that setup, so that
 	// the lack of access to all Secrets is not reported. Skip the detection for an additional cluster that only supplies endpoints.
 	options.GrantedSecrets = !options.EndpointsOnly && r.grantsSecretsByNamespace(ctx, client)
 	rules := slices.DeleteFunc(rbac.Rules(options), func(rule rbac.Rule) bool {
 		kind, _ := snapshot.KindNamed(rule.Kind)
 		return !kubewatch.Installed(ctx, client, kind)
 	})
-	var flags []string // for the `headgate rbac` command that is suggested as the fix
-	if options.GatewayAPI {
-		flags = []string{"--gateway-api"}
-	}
-	if options.GrantedSecrets {
-		flags = append(flags, "--secrets granted")
-	}
 	deniedRules := 0
 	for _, rule := range rules {
 		deniedVerbs, err := deniedVerbsOf(ctx, client, rule)
@@ -239,7 +233,7 @@ func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interf
 			verdict = Warn
 		}
 		message := fmt.Sprintf("may not %s %s: %s", strings.Join(deniedVerbs, ", "), describeResource(rule), rule.Why)
-		r.add(verdict, r.grantCommand(flags...), message)
+		r.add(verdict, r.bootstrapCommand(), message)
 	}
 	if deniedRules == 0 {
 		r.ok("all %d rules are granted", len(rules))
@@ -278,16 +272,4 @@ func describeResource(rule rbac.Rule) string {
 		return text + " in the whole cluster"
 	}
 	return text + " in namespace " + rule.Namespace
-}
-
-// grantCommand returns the command that adds the missing RBAC rules. It needs an administrator's kubeconfig.
-func (r *checker) grantCommand(flags ...string) string {
-	if r.endpointsCluster != "" { // An additional cluster is being checked.
-		return r.grantEndpointsCommand()
-	}
-	text := strings.Join(append([]string{"headgate rbac"}, flags...), " ")
-	if r.ConfigFile != "" {
-		text += " --config " + shell.Quote(r.ConfigFile)
-	}
-	return text + " | kubectl apply -f - (with an administrator's kubeconfig; --service-account NS/NAME if it is not headgate-system/headgate)"
 }

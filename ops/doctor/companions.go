@@ -26,7 +26,7 @@ func (r *checker) checkCompanionPolicy(ctx context.Context, client kubernetes.In
 		Spec:       corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone},
 	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 	if err == nil { // No admission policy has rejected the Service. warn takes the suggested fix, and then the finding.
-		r.warn("headgate bootstrap --companions installs the admission policy; it needs Kubernetes 1.30",
+		r.warn(r.bootstrapCommand()+" installs the admission policy; it needs Kubernetes 1.30",
 			"the credentials may create any Service, not only companions")
 	}
 }

@@ -53,7 +53,12 @@ func (r *checker) reportConditions() {
 
 func (r *checker) addCondition(verdict Verdict, c health.Condition) {
 	fix := c.Remedy
-	if fix == health.RunDoctor { // The advice to run `headgate doctor` would be useless in its own output.
+	switch {
+	case c.Code == health.PermissionMissing:
+		fix = r.forCluster(c.Subject).bootstrapCommand()
+	case c.Code == health.CredentialExpiring || c.Code == health.ClusterCARotated:
+		fix = r.forCluster(c.Subject).replaceKubeconfigCommand()
+	case fix == health.RunDoctor: // That advice would be useless in doctor's own output.
 		fix = "see the other findings of this report"
 	}
 	c.Message = strings.ReplaceAll(c.Message, "'"+health.RunDoctor+"'", "the other findings of this report")

@@ -34,7 +34,7 @@ func (r *checker) neededRoles(ctx context.Context, client kubernetes.Interface) 
 	listRequest := client.Discovery().RESTClient().Get().AbsPath("/apis", kind.Group, version, kind.Resource)
 	text, err := listRequest.SetHeader("Accept", "application/json").DoRaw(ctx)
 	if apierrors.IsForbidden(err) {
-		r.ok("the roles do not allow Gateway API; to use it: headgate rbac --gateway-api")
+		r.ok("the roles do not allow Gateway API; to use it: %s", r.bootstrapCommand("--gateway-api"))
 		// options.Features lists the optional features whose permissions are checked. Drop Gateway API (kind.Feature), so that its permissions
 		// are not reported as missing.
 		options.Features = slices.DeleteFunc(options.Features, func(f snapshot.Feature) bool { return f == kind.Feature })

@@ -11,8 +11,6 @@ import (
 	"k8s.io/client-go/tools/clientcmd/api"
 
 	"headgate/component/clusters"
-	"headgate/internal/account"
-	"headgate/internal/shell"
 	"headgate/sync/assemble"
 	"headgate/sync/source/kubewatch"
 )
@@ -54,15 +52,6 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 			"the API server %s cannot be used; headgate uses another one of the cluster, such as %s", clientConfig.Host, workingConfig.Host)
 	}
 	r.checkCluster(ctx, workingConfig)
-}
-
-// replaceKubeconfigCommand returns the command that installs a new kubeconfig with the right owner and mode.
-func (r *checker) replaceKubeconfigCommand() string {
-	owner := ""
-	if _, ok := account.Find(r.Host.Root, account.Daemon); ok {
-		owner = "-o root -g " + account.Daemon + " "
-	}
-	return "install " + owner + "-m 0640 NEW " + shell.Quote(r.Config.Kubeconfig) + " (headgate bootstrap --out NEW makes one)"
 }
 
 // checkKubeconfigFiles checks that the daemon can read the kubeconfig and the files that it refers to, and that other users cannot
@@ -168,7 +157,7 @@ func (r *checker) checkClientCertificate(clientConfig *rest.Config) {
 
 // reportExpiry adds a failure if a credential has expired, and a warning if it expires within warnWithin.
 func (r *checker) reportExpiry(credentialName string, expiresAt time.Time, warnWithin time.Duration) {
-	fix := r.replaceKubeconfigCommand() + "; a running daemon takes it without a restart"
+	fix := r.replaceKubeconfigCommand()
 	timeLeft := expiresAt.Sub(r.Host.Now())
 	switch {
 	case timeLeft <= 0:

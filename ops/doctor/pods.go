@@ -46,7 +46,7 @@ func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 		cancel()
 		if err != nil {
 			// The suggested fix is the command that grants the missing RBAC permissions.
-			r.warn(r.grantCommand(), "no pods are tried: their addresses cannot be read: %v", err)
+			r.warn(r.bootstrapCommand(), "no pods are tried: their addresses cannot be read: %v", err)
 			return
 		}
 		for i := range list.Items {

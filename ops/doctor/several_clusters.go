@@ -3,7 +3,6 @@ package doctor
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 
 	"headgate/api/admin"
@@ -48,11 +47,7 @@ func (r *checker) checkOtherClusters(ctx context.Context) {
 
 // checkEndpointsCluster runs the kubeconfig checks for one additional cluster, and prefixes each line with the cluster's name.
 func (r *checker) checkEndpointsCluster(ctx context.Context, cluster config.Cluster) []Line {
-	// The embedded Subject holds the configuration by value, so the changes below affect only the new checker.
-	// Setting endpointsCluster makes that checker test only the permissions for reading endpoints.
-	other := &checker{Subject: r.Subject, isDoctor: r.isDoctor, endpointsCluster: cluster.Name}
-	other.Config.Kubeconfig = cluster.Kubeconfig
-	other.Config.Namespaces = clusters.WatchedNamespaces(&r.Config, cluster)
+	other := r.forCluster(cluster.Name)
 	other.checkKubeconfig(ctx)
 	for i := range other.lines {
 		other.lines[i].Area = r.area
@@ -61,17 +56,17 @@ func (r *checker) checkEndpointsCluster(ctx context.Context, cluster config.Clus
 	return other.lines
 }
 
-// grantEndpointsCommand returns the command that adds the missing RBAC rules in an additional cluster. It uses `headgate bootstrap`,
-// because unlike kubectl apply, that command keeps any rules that the cluster needs in order to become the home cluster later.
-func (r *checker) grantEndpointsCommand() string {
-	text := "headgate bootstrap --endpoints-only"
-	if r.Config.Reach.Companions { // headgate creates NodePort Services ("companions"), which needs further permissions
-		text += " --companions"
+// forCluster returns a checker for an additional cluster. For any other name, it returns r.
+func (r *checker) forCluster(name string) *checker {
+	for _, cluster := range r.Config.Clusters {
+		if cluster.Name == name && cluster.Kubeconfig != r.Config.Kubeconfig {
+			other := &checker{Subject: r.Subject, isDoctor: r.isDoctor, endpointsCluster: name}
+			other.Config.Kubeconfig = cluster.Kubeconfig
+			other.Config.Namespaces = clusters.WatchedNamespaces(&r.Config, cluster)
+			return other
+		}
 	}
-	if len(r.Config.Namespaces) > 0 {
-		text += " --namespaces " + strings.Join(r.Config.Namespaces, ",")
-	}
-	return text + " (with an administrator's kubeconfig of cluster " + r.endpointsCluster + ")"
+	return r
 }
 
 // reportCluster adds the daemon's findings about one cluster. The cluster's problems are failures if the cluster is in use, and warnings
@@ -88,7 +83,7 @@ func (r *checker) reportCluster(c clusters.Details) {
 	// c.Overlaps is the name of another cluster that uses the same pod addresses, or "". The pods of c can then be reached only through
 	// NodePorts. With companions, headgate creates the necessary NodePort Services itself.
 	if c.Overlaps != "" && !r.Config.Reach.Companions {
-		r.warn("run headgate bootstrap --companions against "+c.Name+", set reach.companions: true, and run headgate reload",
+		r.warn("run "+r.forCluster(c.Name).bootstrapCommand("--companions")+", set reach.companions: true, and run headgate reload",
 			"%s: its pod network overlaps that of %s, so only its Services with a NodePort can be reached", c.Name, c.Overlaps)
 	}
 	if len(lacking) == 0 {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	authorizationv1 "k8s.io/api/authorization/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
@@ -29,6 +30,9 @@ func (r *checker) checkTokenExposure(ctx context.Context, client kubernetes.Inte
 	// A token that is bound to a Secret becomes invalid when that Secret is deleted.
 	if secret, bound := kubewatch.BoundSecret(config); bound {
 		r.ok("the token can be revoked by itself: kubectl -n %s delete secret %s", shell.Quote(secret.Namespace), shell.Quote(secret.Name))
+	} else if hasHostTokens(ctx, client, rbac.Account(kubewatch.AccountOf(config))) {
+		r.warn(r.hostTokenCommand(), "this host has a shared token, but the cluster has a token for each host: "+
+			"if this host is lost, deleting its Secret revokes nothing")
 	} else {
 		r.ok("the credentials cannot be revoked for this host alone; headgate bootstrap --hosts makes a token for each host")
 	}
@@ -36,6 +40,27 @@ func (r *checker) checkTokenExposure(ctx context.Context, client kubernetes.Inte
 		r.warn("check the health of the API server", "the API server does not say which Secrets the credentials can read: %v", err)
 	}
 	r.checkStatusPolicy(ctx, client)
+}
+
+// hasHostTokens reports whether the Secret of any host exists. The account may not list them, but its own rules have their names.
+func hasHostTokens(ctx context.Context, client kubernetes.Interface, account rbac.Account) bool {
+	review, err := client.AuthorizationV1().SelfSubjectRulesReviews().Create(ctx, &authorizationv1.SelfSubjectRulesReview{
+		Spec: authorizationv1.SelfSubjectRulesReviewSpec{Namespace: account.Namespace},
+	}, metav1.CreateOptions{})
+	if err != nil {
+		return false
+	}
+	for _, rule := range review.Status.ResourceRules {
+		for _, name := range rule.ResourceNames {
+			if _, ok := account.HostOf(name); !ok {
+				continue
+			}
+			if _, err := client.CoreV1().Secrets(account.Namespace).Get(ctx, name, metav1.GetOptions{}); err == nil {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // mayReadSecrets asks the API server about all verbs that return the values of Secrets. In scope, an empty namespace means all namespaces,
@@ -126,7 +151,7 @@ func (r *checker) checkStatusPolicy(ctx context.Context, client kubernetes.Inter
 	result, err := client.NetworkingV1().Ingresses(ingress.Namespace).Patch(ctx, ingress.Name, types.MergePatchType,
 		[]byte(`{"metadata":{"annotations":{"`+annotation+`":"dry-run"}}}`), metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}}, "status")
 	if err == nil && result.Annotations[annotation] != "" {
-		r.warn("headgate bootstrap installs an admission policy that prevents this; it needs Kubernetes 1.30",
+		r.warn(r.bootstrapCommand()+" installs an admission policy that prevents this; it needs Kubernetes 1.30",
 			"the credentials can change the annotations of an Ingress, such as its allow-list, through its status")
 	}
 }

@@ -315,7 +315,7 @@ func describePending(build *compose.Result, lease ipam.Lease) Service {
 	// An assigned address is served only once it appears in the object's status.
 	waitsForStatus := len(lease.Served) == 0 && len(lease.Assigned) > 0
 	if waitsForStatus {
-		service.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`; "+
+		service.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate bootstrap`; "+
 			"if another controller removes the address, the Service has the Event StatusConflict", lease.Assigned[0].Address)
 		// If another controller is known to overwrite the status, that is the more specific reason.
 		for _, p := range build.Problems {

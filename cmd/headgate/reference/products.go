@@ -90,7 +90,7 @@ It keeps them across restarts, like [the objects of Gateway API](gateway-api.md)
 |---|---|
 | is not installed | no effect. headgate notices a new CRD within 15 seconds |
 | is forbidden by RBAC | **its routes are unprotected**, and 'headgate status' and 'headgate doctor' warn. ` +
-	`Apply 'headgate rbac --gateway-api' |
+	`Run 'headgate bootstrap' |
 | is allowed by RBAC, but has never been listed successfully | headgate serves no Gateway API route until the API server returns the list |
 
 ## Filters

@@ -57,7 +57,7 @@ that you grant, and bootstrap prints the command for that. Later runs keep the m
 again. Upgrade all hosts to release 0.5 before you limit an existing installation.
 
 With --hosts, each host gets a token that you can revoke by itself. --out is then a folder, with a file HOST.kubeconfig for
-each host. Earlier tokens stay valid.
+each host. Renew such tokens with --hosts, too. Earlier tokens stay valid.
 
 An admission policy lets the hosts change only the status of your objects. Before Kubernetes 1.30, you get a warning instead.
 
@@ -140,10 +140,17 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 	if err := cluster.Apply(ctx, plan); err != nil {
 		return cli.Failed(err)
 	}
-	if f.out == "" {
-		return nil
+	if f.out != "" {
+		if err := f.writeKubeconfigs(ctx, cmd.OutOrStdout(), cluster, plan.Roles.Account); err != nil {
+			return cli.Failed(err)
+		}
 	}
-	return cli.Failed(f.writeKubeconfigs(ctx, cmd.OutOrStdout(), cluster, plan.Roles.Account))
+	hosts, err := cluster.PublishHosts(ctx, plan.Roles.Account)
+	if err == nil && len(hosts) > 0 && f.out != "" && len(f.hosts) == 0 {
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%-10s %s has a shared token, but this cluster has a token for each host: revoking a lost host "+
+			"would not end it; delete the file, and pass --hosts %s --out kubeconfigs\n", "WARNING", f.out, strings.Join(hosts, ","))
+	}
+	return cli.Failed(err)
 }
 
 // writeKubeconfigs writes one kubeconfig for all edge hosts, or one for each host in --hosts.
@@ -171,7 +178,7 @@ func (f *bootstrapFlags) writeKubeconfigs(
 	}
 	for _, host := range f.hosts {
 		destination := fmt.Sprintf("%s only; to revoke it: kubectl -n %s delete secret %s",
-			host, account.Namespace, clustersetup.HostSecret(account, host))
+			host, account.Namespace, account.HostSecret(host))
 		if err := write(host, f.kubeconfigPath(host), destination); err != nil {
 			return err
 		}
@@ -189,11 +196,8 @@ func (f *bootstrapFlags) buildPlan(cmd *cobra.Command, c config.Config) (cluster
 	if err != nil {
 		return clustersetup.Plan{}, err
 	}
-	// Unless --minimal is given, also grant the permissions for features that the administrator may turn on later.
-	if !f.minimal && !roles.EndpointsOnly {
-		roles.GatewayAPI = true
-		roles.LoadBalancers = true
-		roles.ACMENamespace = c.ACME.SecretNamespace
+	if !f.minimal {
+		roles = roles.WithLaterFeatures(c)
 	}
 	plan := clustersetup.Plan{Roles: roles, Class: c.IngressClass, Controllers: c.ControllerNames, Prune: f.prune}
 	return plan, f.validate(cmd, c, roles.Account)
@@ -233,7 +237,7 @@ func (f *bootstrapFlags) validateHosts(account rbac.Account) error {
 	}
 	for i, host := range f.hosts {
 		hostNameErrors := validation.IsDNS1123Subdomain(host)
-		secretNameErrors := validation.IsDNS1123Subdomain(clustersetup.HostSecret(account, host))
+		secretNameErrors := validation.IsDNS1123Subdomain(account.HostSecret(host))
 		if len(hostNameErrors) > 0 || len(secretNameErrors) > 0 {
 			return fmt.Errorf("--hosts: %q is not a valid name: use lower-case letters, digits, '-' and '.', as in edge1", host)
 		}

@@ -12,7 +12,7 @@ func newCRD() *cobra.Command {
 		Use:   "crd",
 		Short: "Print the CustomResourceDefinition of EdgePolicy",
 		Long: `crd prints the definition of the kind EdgePolicy, ready for kubectl apply. headgate notices it without a restart.
-The roles of 'headgate rbac' allow reading the kind and writing its status; apply them again if an older release printed yours.
+'headgate bootstrap' installs it too, with the roles for reading the kind and writing its status.
 
 A folder of manifests and 'headgate apply' take the same objects without this definition.
 

@@ -96,7 +96,7 @@ func newRBAC() *cobra.Command {
 		Use:   "rbac",
 		Short: "Print the roles that headgate needs in the cluster",
 		Long: `rbac prints a ServiceAccount and the smallest roles with which headgate works under the given configuration,
-ready for kubectl apply. Each rule has its reason beside it.
+for those who keep them in Git. Each rule has its reason beside it. Everybody else uses 'headgate bootstrap'.
 
 Run it on an edge host, or pass the hosts' configuration with --config: kubectl apply replaces the roles, and so removes
 every permission that the output lacks. 'headgate bootstrap' applies the roles itself, and only adds permissions.
@@ -124,9 +124,9 @@ to the routes of another cluster. headgate can read no Secret there.
 Exit codes:
   0  printed
   3  invalid usage or configuration`,
-		Example: `  headgate rbac | kubectl apply -f -
-  headgate rbac --gateway-api | kubectl apply -f -
-  headgate rbac --namespaces shop,blog | kubectl apply -f -
+		Example: `  headgate rbac --out roles.yaml
+  headgate rbac --gateway-api --out roles.yaml
+  headgate rbac --namespaces shop,blog --out roles.yaml
   headgate rbac --service-account edge/headgate-blue --set status.enabled=false -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },

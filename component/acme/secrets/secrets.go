@@ -72,7 +72,7 @@ func (c *Cluster) api() (typed.SecretInterface, error) {
 // setup is incomplete, so they get the same advice.
 func (c *Cluster) wrapError(verb string, err error) error {
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
-		return fmt.Errorf("the Secrets in namespace %s may not be %s; apply the output of headgate rbac with this configuration",
+		return fmt.Errorf("the Secrets in namespace %s may not be %s; run headgate bootstrap with this configuration (--config)",
 			c.namespace, verb)
 	}
 	return fmt.Errorf("the Secrets in namespace %s cannot be %s: %w", c.namespace, verb, err)

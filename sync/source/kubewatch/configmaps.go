@@ -244,7 +244,7 @@ func (c *sessionConfigMaps) markForbidden(key snapshot.Key) {
 	}
 	c.put(&snapshot.ConfigMap{
 		Meta: snapshot.Meta{Key: key}, Forbidden: true,
-		Unreadable: "headgate may not list and watch configmaps in its namespace; have the administrator apply the output of 'headgate rbac'",
+		Unreadable: "headgate may not list and watch configmaps in its namespace; have the administrator run 'headgate bootstrap'",
 	})
 }
 

@@ -158,7 +158,7 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 			continue // It is not a fault if a kind is not installed, or is still loading.
 		}
 		if reason.Cause == snapshot.Forbidden {
-			reason.Message = "headgate may not list and watch " + kind.Resource + ": run headgate rbac --gateway-api | kubectl apply -f -"
+			reason.Message = "headgate may not list and watch " + kind.Resource + ": run headgate bootstrap"
 		}
 		effect := "they are ignored"
 		switch {

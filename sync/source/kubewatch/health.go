@@ -386,12 +386,10 @@ func cutAPIPrefix(path string) (group string, remaining []string) {
 
 // advice returns a message with the RBAC rule that would allow the request.
 func (r resourceRead) advice() string {
-	role := "ClusterRole"
 	where := ""
 	if r.namespace != "" {
-		role = "Role (or ClusterRole)"
 		where = " in namespace " + r.namespace
 	}
-	return fmt.Sprintf("may not %s %s%s: add to the %s of headgate's ServiceAccount: {apiGroups: [%q], resources: [%s], verbs: [list, watch]}",
-		r.verb, r.resource, where, role, r.group, r.resource)
+	return fmt.Sprintf("may not %s %s%s: run headgate bootstrap with your usual flags, which adds "+
+		"{apiGroups: [%q], resources: [%s], verbs: [list, watch]}", r.verb, r.resource, where, r.group, r.resource)
 }

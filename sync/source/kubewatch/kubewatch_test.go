@@ -231,7 +231,7 @@ func TestParseResourceReadAndAdvice(t *testing.T) {
 		}
 	}
 	// advice explains which RBAC rule would allow the request.
-	const want = `may not watch secrets in namespace shop: add to the Role (or ClusterRole) of headgate's ServiceAccount: {apiGroups: ` +
+	const want = `may not watch secrets in namespace shop: run headgate bootstrap with your usual flags, which adds {apiGroups: ` +
 		`[""], resources: [secrets], verbs: [list, watch]}`
 	if got := (resourceRead{"watch", "", "secrets", "shop"}).advice(); got != want {
 		t.Errorf("advice %s", got)

@@ -231,7 +231,7 @@ func (o *optionalKind) reportUnreadable(cause snapshot.Cause, message string) {
 func (o *optionalKind) logUnreadable(cause snapshot.Cause, message string) {
 	switch {
 	case o.kind.Name == gatewayClassKind && !o.session.readsGateways(): // No warning, because the CRDs may be there for another controller.
-		o.session.log.Info("Gateway API is not read; to use it, apply the output of headgate rbac --gateway-api", "why", message)
+		o.session.log.Info("Gateway API is not read; to use it, run headgate bootstrap", "why", message)
 	case o.kind.Foreign() && cause == snapshot.Failed:
 		o.session.log.Warn("the policies of another product cannot be read", "resource", o.kind.Resource, "err", message)
 	case o.kind.Name == snapshot.KindEdgePolicy:

@@ -77,6 +77,14 @@ func From(c config.Config) Options {
 	}
 }
 
+// WithLaterFeatures adds the permissions for the features that an administrator may turn on without preparing the cluster again.
+func (o Options) WithLaterFeatures(c config.Config) Options {
+	if !o.EndpointsOnly {
+		o.GatewayAPI, o.LoadBalancers, o.ACMENamespace = true, true, c.ACME.SecretNamespace
+	}
+	return o
+}
+
 // namedConfigMaps returns the ConfigMaps that headgate must be able to read because of its configuration.
 func namedConfigMaps(c config.Config) []snapshot.Key {
 	keys := c.ConfigMaps()
@@ -286,6 +294,15 @@ func (a Account) RoleNames() []string {
 		names[i] = a.Name + "-" + role
 	}
 	return names
+}
+
+// HostSecret is the name of the empty Secret to which the tokens of one edge host are bound. The API server accepts them only while that
+// Secret exists, so deleting it revokes this host and no other.
+func (a Account) HostSecret(host string) string { return a.Name + "-host-" + host }
+
+// HostOf is the inverse of HostSecret.
+func (a Account) HostOf(secret string) (host string, ok bool) {
+	return strings.CutPrefix(secret, a.HostSecret(""))
 }
 
 // NamespaceRole is the name of the Role that each namespace gets if headgate is limited to some namespaces.

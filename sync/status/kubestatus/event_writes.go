@@ -27,7 +27,7 @@ const (
 	// minRefreshPeriod limits the write rate if the API server has a very short TTL.
 	minRefreshPeriod = 5 * time.Minute
 
-	eventsForbiddenAdvice = `may not create or patch events: add to the ClusterRole of headgate's ServiceAccount: ` +
+	eventsForbiddenAdvice = `may not create or patch events: run headgate bootstrap with your usual flags, which adds ` +
 		`{apiGroups: ["events.k8s.io"], resources: [events], verbs: [create, patch]}`
 )
 

@@ -29,7 +29,7 @@ const (
 	// kindGatewayService is a made-up kind for the work queue. An item with this kind and a Gateway's key stands for that Gateway's Service.
 	kindGatewayService      = "Service of Gateway"
 	serviceSuffix           = "-headgate"
-	servicesForbiddenAdvice = "the Service of a Gateway with spec.infrastructure needs the roles of headgate rbac --gateway-services"
+	servicesForbiddenAdvice = "the Service of a Gateway with spec.infrastructure needs the roles of headgate bootstrap --gateway-services"
 	// serviceNotWritten is the reason of the Event that a Gateway gets if its Service cannot be written.
 	serviceNotWritten problem.Reason = "ServiceNotWritten"
 )

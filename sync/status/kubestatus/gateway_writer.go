@@ -262,7 +262,7 @@ func (g *gatewayWriter) forbiddenAdviceFor(kind string) string {
 	case kindGatewayService:
 		return servicesForbiddenAdvice
 	case snapshot.KindEdgePolicy:
-		return "may not patch edgepolicies/status: run headgate rbac | kubectl apply -f -"
+		return "may not patch edgepolicies/status: run headgate bootstrap"
 	}
-	return "may not patch " + g.kinds[kind].Resource + "/status: run headgate rbac --gateway-api | kubectl apply -f -"
+	return "may not patch " + g.kinds[kind].Resource + "/status: run headgate bootstrap"
 }

@@ -24,7 +24,7 @@ import (
 // of the served Ingresses. A job is one pending write.
 
 // statusForbiddenAdvice is the advice for an administrator if RBAC forbids the write.
-const statusForbiddenAdvice = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
+const statusForbiddenAdvice = `may not patch ingresses/status: run headgate bootstrap with your usual flags, which adds ` +
 	`{apiGroups: ["networking.k8s.io"], resources: [ingresses/status], verbs: [patch]}`
 
 // servedHistory tracks by UID the Ingresses whose status headgate manages. An Ingress is in one of three states:

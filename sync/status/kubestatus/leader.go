@@ -151,8 +151,8 @@ func (w *Writer) logLeaseAccess(err error) {
 		w.log.Info("the Lease can be used", "lease", lease)
 	case apierrors.IsForbidden(err):
 		w.log.Warn("the Lease cannot be used: nobody writes status and Events", "lease", lease, "err", err,
-			"advice", fmt.Sprintf("add to a Role in namespace %s for headgate's ServiceAccount: {apiGroups: [coordination.k8s.io], resources: "+
-				"[leases], verbs: [create]} and the same with resourceNames: [%s], verbs: [get, update]",
+			"advice", fmt.Sprintf("run headgate bootstrap with your usual flags, which adds in namespace %s "+
+				"{apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]} and the same with resourceNames: [%s], verbs: [get, update]",
 				w.config.LeaseNamespace, w.config.LeaseName))
 	case apierrors.IsNotFound(err):
 		w.log.Warn("the Lease cannot be used: nobody writes status and Events", "lease", lease, "err", err,

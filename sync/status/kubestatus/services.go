@@ -18,7 +18,7 @@ import (
 )
 
 const serviceStatusForbiddenAdvice = "may not patch services/status, so new Services of type LoadBalancer get no address: " +
-	"run headgate rbac | kubectl apply -f -"
+	"run headgate bootstrap"
 
 // serviceJobs returns a write for each LoadBalancer Service whose status lacks its allocated addresses (d.AddressAllocations), or has the
 // wrong ipMode. It never clears a status, because the API server does that when a Service changes its type.

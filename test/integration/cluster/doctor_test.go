@@ -34,7 +34,7 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 	linesByArea := runDoctor(t, settings)
 	// A missing permission for GatewayClasses causes only a hint, because their CRD may be installed for another controller.
 	rules := slices.DeleteFunc(rbac.Rules(rbac.From(settings)), func(r rbac.Rule) bool { return r.Kind == "GatewayClass" })
-	if first := linesByArea["rbac"][0]; first.Verdict != doctor.OK || !strings.Contains(first.Message, "headgate rbac --gateway-api") {
+	if first := linesByArea["rbac"][0]; first.Verdict != doctor.OK || !strings.Contains(first.Message, " --gateway-api") {
 		t.Errorf("the first line should be a hint about Gateway API: %v", first)
 	}
 	// After the hint, the report must have one line for each entry of rules, in the same order.
@@ -44,7 +44,7 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 		if rules[i].Optional() {
 			want = doctor.Warn
 		}
-		namesRuleAndFix := strings.HasPrefix(line.Message, "may not ") && strings.HasPrefix(line.Fix, "headgate rbac")
+		namesRuleAndFix := strings.HasPrefix(line.Message, "may not ") && strings.HasPrefix(line.Fix, "headgate bootstrap")
 		if line.Verdict == want && namesRuleAndFix {
 			reportedMissing++
 		}

@@ -16,6 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"headgate/api/admin"
+	"headgate/internal/health"
 	"headgate/ops/doctor"
 	"headgate/sync/assemble"
 	"headgate/sync/source/kubewatch"
@@ -167,6 +169,13 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	cluster.Apply(t, ingress(shop, "web", "moved.test"))
 	awaitSnapshot(t, source, hasHost(shop, "web", "moved.test"))
 	awaitActiveServer(source, second.url(), first.url())
+	warns := func() bool {
+		status := admin.Status{Source: assemble.ClusterHealth(settings.Kubeconfig, source.Health())}
+		return status.AllConditions().Has(health.KubeconfigServerDown)
+	}
+	product.Until(t, "the status warns about the first server", warns)
+	first.silent.Store(false)
+	product.Until(t, "the warning has ended", func() bool { return !warns() })
 	_, err = source.Client().NetworkingV1().Ingresses(shop).Get(t.Context(), "web", metav1.GetOptions{})
 	product.Must(t, err) // the status writer and ACME use this client
 

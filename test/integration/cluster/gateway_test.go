@@ -89,7 +89,7 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	// might need such a policy, so the snapshot must still contain no routes.
 	g.grantAllExcept(t, "backendtlspolicies")
 	s := awaitSnapshot(t, host.Source, func(s *snapshot.Snapshot) error {
-		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "--gateway-api | kubectl apply -f -; until then no route") {
+		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "run headgate bootstrap; until then no route") {
 			return fmt.Errorf("faults %v, want one that explains how to grant the roles", s.Faults)
 		}
 		if strings.Contains(fmt.Sprint(s.UnreadableKinds), "HTTPRoute") {

@@ -350,7 +350,8 @@ func (f leastPrivilegeFixture) tokenIsRevokedAlone(t *testing.T) {
 	revoked := copyKubeconfig(t, edge2)
 	beforeRenewal := copyKubeconfig(t, f.edge1Kubeconfig)
 	shared := filepath.Join(t.TempDir(), "shared.kubeconfig")
-	runBootstrap(t, f.KubeconfigPath, "--out "+shared, 0) // without --hosts, bootstrap writes one kubeconfig for all hosts
+	runBootstrap(t, f.KubeconfigPath, "--out "+shared, 0, "WARNING "+shared+" has a shared token", "--hosts edge1,edge2")
+	awaitText(t, "this host has a shared token", func() any { return runDoctor(t, defaultConfigWith(shared))["token"] })
 	product.Must(t, f.Client.CoreV1().Secrets("headgate-system").Delete(t.Context(), "headgate-host-edge2", metav1.DeleteOptions{}))
 	runBootstrap(t, f.KubeconfigPath, "--hosts edge1,edge2 --out "+f.kubeconfigDir, 0,
 		"unchanged Secret headgate-system/headgate-host-edge1", "created Secret headgate-system/headgate-host-edge2")

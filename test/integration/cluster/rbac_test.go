@@ -201,7 +201,7 @@ func clusterCheckFailures(t *testing.T, c config.Config) []string {
 		seen[l.Message] = true
 		if l.Verdict == doctor.Fail && slices.Contains([]string{"kubeconfig", "cluster", "rbac"}, l.Area) {
 			failed = append(failed, l.Message)
-			if l.Area == "rbac" && !strings.HasPrefix(l.Fix, "headgate rbac") {
+			if l.Area == "rbac" && !strings.HasPrefix(l.Fix, "headgate bootstrap") {
 				t.Errorf("%q has the unexpected fix %q", l.Message, l.Fix)
 			}
 		}

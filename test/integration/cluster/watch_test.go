@@ -225,7 +225,7 @@ rules:
 	endpointSlices := rbac.Rule{Group: "discovery.k8s.io", Resource: "endpointslices"}
 	awaitDenied(t, clientOf(t, kubeconfig), endpointSlices, []string{"watch"})
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig})
-	const advice = `add to the ClusterRole of headgate's ServiceAccount: {apiGroups: ["discovery.k8s.io"], resources: ` +
+	const advice = `run headgate bootstrap with your usual flags, which adds {apiGroups: ["discovery.k8s.io"], resources: ` +
 		`[endpointslices], verbs: [list, watch]}`
 	product.Eventually(t, func() error {
 		h := source.Health()

@@ -90,5 +90,6 @@ endpoints: [{addresses: [192.0.2.11]}]
 			return output
 		})
 	}
+	h.followAdvice()
 	h.followDMZ() // tests the guide docs/operations/dmz.md, which needs these two running hosts
 }

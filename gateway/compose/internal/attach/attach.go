@@ -298,7 +298,7 @@ func (a *attacher) whyUnusable(ref claim.PolicyRef, policy *resolvedPolicy) (rea
 	if policy == nil {
 		advice = "create it, or correct the name"
 		if a.policies.readError != "" {
-			advice = "apply the output of 'headgate crd' and 'headgate rbac', because policies cannot be read: " + a.policies.readError
+			advice = "run 'headgate bootstrap', because policies cannot be read: " + a.policies.readError
 		}
 		return problem.PolicyNotFound, "there is no " + name, advice
 	}

@@ -451,7 +451,7 @@ func (st *Stage) nodesOf(stream *model.Stream) (nodes []forward.Peer, controlEnd
 		node := st.nodeNamed(endpoint.Node)
 		if node == nil {
 			unknownNodeObstacle = fmt.Sprintf("the node of the endpoint %s is not known: name it in the EndpointSlice, and let headgate "+
-				"read Nodes (headgate rbac)", endpoint.Address.Addr())
+				"read Nodes (headgate bootstrap)", endpoint.Address.Addr())
 			if endpoint.Node == "" {
 				return nil, nil, unknownNodeObstacle
 			}

@@ -194,7 +194,7 @@ func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.
 		u.problems = append(u.problems, problem.Problem{
 			Object: service, Reason: problem.NoNodePort, Warning: true,
 			Message: "the mode nodeport needs the addresses of the pods' nodes, and none is known; the pods are used; " +
-				"let headgate read Nodes (headgate rbac), or annotate the Service with headgate.io/reach: pod",
+				"let headgate read Nodes (headgate bootstrap), or annotate the Service with headgate.io/reach: pod",
 		})
 	}
 }
