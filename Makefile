@@ -149,7 +149,7 @@ vulncheck: ## look for known vulnerabilities that our code calls
 
 ##@ Single suites and long runs
 .PHONY: test-matrix test-boot test-kernel test-kubernetes test-conformance test-traefik test-cache-suite test-random-long test-chaos-long
-.PHONY: test-protection-long fuzz
+.PHONY: test-kubeadm test-protection-long fuzz
 
 test-matrix: need-root testcluster ## run the other variants: Debian's kernels, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.4, macOS
 	@scripts/install-deps.sh full
@@ -185,6 +185,12 @@ test-kubernetes: need-root ## run the quick start and a cluster's whole life on 
 	for release in $(or $(KUBERNETES),1.34 1.25); do \
 		$(GO_ENV) go test -v -count=1 -timeout 60m ./test/system/boot -run TestTheLifeOfACluster -kubernetes "$$release"; \
 	done
+	@$(MAKE) test-kubeadm
+
+test-kubeadm: need-root ## follow the control-plane guide with kubeadm, then add and remove hosts (root, micromamba, cgroup v1)
+	@scripts/install-deps.sh full
+	@$(MAKE) testcluster
+	$(GO_ENV) go test -v -count=1 -timeout 40m ./test/system/boot -run TestKubeadm -kubernetes 1.34
 
 test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
 	@scripts/install-deps.sh gate

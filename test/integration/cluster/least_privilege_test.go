@@ -264,7 +264,9 @@ func checkGatewayServicesPolicy(t *testing.T, client kubernetes.Interface, names
 		endpointSlices = "/apis/discovery.k8s.io/v1/namespaces/%s/endpointslices"
 		owner          = ", ownerReferences: [{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, name: shop, uid: u}]"
 	)
-	service := func(metadata, spec string) string { return "metadata: {name: " + metadata + "}\nspec: {ports: [{port: 80}], " + spec + "}" }
+	service := func(metadata, spec string) string {
+		return "metadata: {name: " + metadata + "}\nspec: {ports: [{port: 80}], " + spec + "}"
+	}
 	slice := func(service, owner string) string {
 		return "metadata: {name: extra, labels: {kubernetes.io/service-name: " + service + "}" + owner + "}\naddressType: IPv4"
 	}

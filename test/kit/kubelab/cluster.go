@@ -55,6 +55,7 @@ type Cluster struct {
 	t           testing.TB
 	config      Config
 	dir         string
+	usesKubeadm bool
 	etcdMachine *Machine // runs etcd, the controllers and the scheduler
 	// ca is the current CA, and nextCA replaces it in a rotation. The components trust both from the start, so that a rotation need not
 	// restart the nodes.
@@ -77,7 +78,7 @@ func New(t testing.TB, config Config) *Cluster {
 		c.assembleImage() // writes the container image for the lab's pods
 	}
 	for i := range config.Nodes {
-		c.Nodes = append(c.Nodes, c.newNode(i))
+		c.Nodes = append(c.Nodes, c.newNode(fmt.Sprint("node", i+1), firstNodeOctet+i, i))
 	}
 	signer := product.Issue(t, nil, "service accounts") // its key signs the tokens of service accounts
 	writeFile(t, c.path("accounts.key"), product.KeyPEM(signer))
@@ -121,6 +122,9 @@ func (c *Cluster) issueServerCertificate() {
 }
 
 func (c *Cluster) machines() []*Machine {
+	if c.usesKubeadm {
+		return slices.Concat(c.Servers, c.Nodes)
+	}
 	return slices.Concat([]*Machine{c.etcdMachine}, c.Servers, c.Nodes)
 }
 

@@ -22,25 +22,29 @@ const Image = "localhost/busybox:test"
 //go:embed node.sh
 var nodeScript string
 
-// assembleImage builds the Image from busybox, and writes it to image.tar in the cluster's folder, in the format of `docker save`.
 func (c *Cluster) assembleImage() {
-	Shell(c.t, fmt.Sprintf(`cd %q; mkdir -p layer/bin layer/www; cp -L %q layer/bin
-		for tool in sh sleep httpd nc cat; do ln -s busybox layer/bin/$tool; done
-		tar -cf layer.tar -C layer .`, c.dir, c.program("busybox")))
-	digest := sha256.Sum256([]byte(product.Read(c.t, c.path("layer.tar"))))
-	writeFile(c.t, c.path("image.json"), fmt.Appendf(nil, `{"os": "linux", "architecture": %q,
+	c.writeImage("image", fmt.Sprintf(`mkdir bin www; cp -L %q bin
+		for tool in sh sleep httpd nc cat; do ln -s busybox bin/$tool; done`, c.program("busybox")), Image)
+}
+
+// writeImage writes NAME.tar to the cluster's folder, in the format of `docker save`. fillScript runs in the image's empty root.
+func (c *Cluster) writeImage(name, fillScript string, tags ...string) {
+	dir := c.t.TempDir()
+	Shell(c.t, fmt.Sprintf("cd %q; mkdir layer; (cd layer; %s); tar -cf layer.tar -C layer .", dir, fillScript))
+	digest := sha256.Sum256([]byte(product.Read(c.t, dir+"/layer.tar")))
+	writeFile(c.t, dir+"/image.json", fmt.Appendf(nil, `{"os": "linux", "architecture": %q,
 		"config": {"Entrypoint": ["/bin/sleep", "86400"]}, "rootfs": {"type": "layers", "diff_ids": ["sha256:%x"]}}`, runtime.GOARCH, digest))
-	writeFile(c.t, c.path("manifest.json"), fmt.Appendf(nil, `[{"RepoTags": [%q], "Config": "image.json", "Layers": ["layer.tar"]}]`, Image))
-	Shell(c.t, fmt.Sprintf("cd %q; tar -cf image.tar manifest.json image.json layer.tar", c.dir))
+	writeFile(c.t, dir+"/manifest.json",
+		fmt.Appendf(nil, `[{"RepoTags": ["%s"], "Config": "image.json", "Layers": ["layer.tar"]}]`, strings.Join(tags, `", "`)))
+	Shell(c.t, fmt.Sprintf("cd %q; tar -cf %q manifest.json image.json layer.tar", dir, c.path(name+".tar")))
 }
 
 func podNetwork(nodeIndex int) string { return fmt.Sprintf("10.244.%d.0/24", nodeIndex+1) }
 
-// newNode returns a worker node. At boot, it adds routes to the other nodes' pods, and runs node.sh in its own cgroups and namespaces.
-func (c *Cluster) newNode(index int) *Machine {
-	name := fmt.Sprint("node", index+1)
+// newNode returns a node. At boot, it adds routes to the other nodes' pods, and runs node.sh in its own cgroups and namespaces.
+func (c *Cluster) newNode(name string, lastOctet, index int) *Machine {
 	cgroups := makeCgroups(c.t)
-	return NewMachine(c.t, name, firstNodeOctet+index, func(m *Machine) {
+	return NewMachine(c.t, name, lastOctet, func(m *Machine) {
 		for otherIndex, otherNode := range c.Nodes {
 			if otherIndex != index {
 				m.Shell("ip route add " + podNetwork(otherIndex) + " via " + otherNode.Address)
@@ -53,6 +57,7 @@ func (c *Cluster) newNode(index int) *Machine {
 			// env sets a clean environment.
 			"env", "-i", "PATH="+programsDir+":/usr/sbin:/usr/bin:/sbin:/bin", "CGROUPS="+strings.Join(cgroups, " "),
 			"CLUSTER="+c.dir, "NODE="+name, "ADDRESS="+m.Address, "POD_NETWORK="+podNetwork(index), "IMAGE="+Image,
+			fmt.Sprint("KUBEADM=", c.usesKubeadm),
 			"CNI_PLUGINS="+filepath.Join(releaseCacheDir(c.config.Release), "debian/usr/lib/cni"),
 			// sh moves itself into the cgroups. The second "sh" is the script's $0.
 			"sh", "-ec", enterCgroups, "sh",

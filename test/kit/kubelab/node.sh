@@ -67,6 +67,17 @@ disabled_plugins = ["io.containerd.snapshotter.v1.aufs", "io.containerd.internal
 EOF
 }
 
+# kubeadm and its static pods write to /etc and /usr/libexec. It also asks systemd to start the kubelet, which is supervised here instead.
+prepare_for_kubeadm() {
+  mkdir -p /run/etc/{upper,work} /run/bin
+  mount -t overlay -o lowerdir=/etc,upperdir=/run/etc/upper,workdir=/run/etc/work overlay /etc
+  mount -t tmpfs libexec /usr/libexec
+  rm -rf /etc/kubernetes /etc/hosts /etc/resolv.conf
+  printf '127.0.0.1 localhost\n%s %s\n' "$ADDRESS" "$NODE" >/etc/hosts
+  echo 'nameserver 127.0.0.1' >/etc/resolv.conf
+  ln -s /bin/true /run/bin/systemctl
+}
+
 supervise() {
   until "$@"; do sleep 1; done &
 }
@@ -75,6 +86,7 @@ hostname "$NODE"
 mount_disks
 mount_cgroups
 protect_kernel_settings
+if "$KUBEADM"; then prepare_for_kubeadm; fi
 mount --make-rshared / # with the pods only: unshare has made these mounts private
 write_configuration
 echo 1 >/proc/sys/net/ipv4/ip_forward
@@ -82,10 +94,19 @@ echo 1 >/proc/sys/net/ipv4/ip_forward
 supervise containerd --config /run/containerd.toml --log-level warn
 until ctr --namespace k8s.io images import "$CLUSTER/image.tar"; do sleep 1; done
 # The disk and the memory belong to the whole machine, so their use must evict neither pods nor the image.
-supervise kubelet --kubeconfig "$CLUSTER/kubeconfig" --node-ip "$ADDRESS" \
-  --container-runtime-endpoint unix:///run/containerd/containerd.sock \
-  --fail-swap-on=false --oom-score-adj 0 --resolv-conf '' --volume-plugin-dir /run/volume-plugins \
-  --eviction-hard 'memory.available<1Mi' --image-gc-high-threshold 100 --local-storage-capacity-isolation=false
+kubelet=(kubelet --node-ip "$ADDRESS" --container-runtime-endpoint unix:///run/containerd/containerd.sock
+  --fail-swap-on=false --oom-score-adj 0 --resolv-conf '' --volume-plugin-dir /run/volume-plugins
+  --eviction-hard 'memory.available<1Mi' --image-gc-high-threshold 100 --local-storage-capacity-isolation=false)
+if "$KUBEADM"; then
+  ctr --namespace k8s.io images import "$CLUSTER/control-plane.tar"
+  touch /var/booted
+  until [ -e /var/lib/kubelet/config.yaml ]; do sleep 1; done
+  supervise "${kubelet[@]}" --config /var/lib/kubelet/config.yaml --cgroup-driver cgroupfs \
+    --kubeconfig /etc/kubernetes/kubelet.conf --bootstrap-kubeconfig /etc/kubernetes/bootstrap-kubelet.conf
+  wait
+  exit
+fi
+supervise "${kubelet[@]}" --kubeconfig "$CLUSTER/kubeconfig"
 supervise kube-proxy --kubeconfig "$CLUSTER/kubeconfig" --cluster-cidr 10.244.0.0/16 --oom-score-adj 0 \
   --conntrack-max-per-core 0 --conntrack-tcp-timeout-close-wait 0 --conntrack-tcp-timeout-established 0
 wait

@@ -26,10 +26,10 @@ const Newest = "1.34"
 const downloadScript = `mkdir -p "${0%/*}"
 exec 9>"$0.lock"
 flock 9
-[ ! -e "$0/complete" ] || exit 0
+[ ! -e "$0/complete" ] || [ ! -e "$0/bin/kubeadm" ] || exit 0
 command -v micromamba || { echo "install micromamba, which downloads Kubernetes from conda-forge"; exit 1; }
 rm -rf "$0"
-micromamba create --quiet --yes --prefix "$0" --channel conda-forge "kubernetes-server=$1" "kubernetes-client=$1" etcd
+micromamba create --quiet --yes --prefix "$0" --channel conda-forge "kubernetes-server=$1" "kubernetes-node=$1" "kubernetes-client=$1" etcd
 cd "$0"
 apt-get download containerd runc containernetworking-plugins busybox-static
 for package in *.deb; do dpkg-deb --extract "$package" debian; done

@@ -17,7 +17,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-var kubernetesRelease = flag.String("kubernetes", "", "the release of Kubernetes for TestTheLifeOfACluster, such as 1.34")
+var kubernetesRelease = flag.String("kubernetes", "", "the release of Kubernetes for the tests with a complete cluster, such as 1.34")
 
 // The virtual IP addresses (VIPs) on which the edge hosts serve the API servers (10.77.0.9) and the test application (10.77.0.10).
 var (
@@ -72,40 +72,47 @@ func TestTheLifeOfACluster(t *testing.T) {
 }
 
 // newClusterSite boots the cluster and the hosts, and deploys the application "shop". headgate is not installed yet.
-// All machines are in 10.77.0.0/24, and the numbers passed to newHost are the last octets of their addresses.
 func newClusterSite(t *testing.T) *clusterSite {
-	s := &clusterSite{topLevelTest: t, lab: currentLab()}
-	s.lab.indexRepository(t)      // writes the index of the local apt repository
-	product.Must(t, makeBridge()) // the bridge is the LAN of all machines
+	s := bootSite(t, kubelab.New(t, kubelab.Config{Release: *kubernetesRelease, Servers: 1, Nodes: 2}), 2)
+	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
+	s.cluster.AwaitNodes(t)
+	s.deploy(t, "shop")
+	return s
+}
+
+// bootSite boots the cluster's machines, the workstation, and edge hosts whose addresses start at 10.77.0.11.
+func bootSite(t *testing.T, cluster *kubelab.Cluster, edges int) *clusterSite {
+	s := &clusterSite{topLevelTest: t, lab: currentLab(), cluster: cluster}
+	s.lab.indexRepository(t)
+	product.Must(t, makeBridge())
 	// The test network treats pod addresses as local by default. Here they must be routed to the real nodes.
 	kubelab.Shell(t, "ip route delete local 10.244.0.0/16 dev lo")
-	s.cluster = kubelab.New(t, kubelab.Config{Release: *kubernetesRelease, Servers: 1, Nodes: 2})
 	s.cluster.PowerOn()
-	s.edges = []*host{newHost(t, s.lab, "edge1", 11), newHost(t, s.lab, "edge2", 12)}
 	s.workstation = newHost(t, s.lab, "desk", 100)
 
 	// serverAddress is the test process's own address on the LAN, where it serves the fake Let's Encrypt.
 	hostsFile := "127.0.0.1 localhost\n" +
-		s.edges[0].address + " edge1\n" +
-		s.edges[1].address + " edge2\n" +
 		applicationVIP + " shop.example.com\n" +
 		serverAddress + " " + letsEncryptHost + "\n"
+	for i := range edges {
+		edge := newHost(t, s.lab, fmt.Sprint("edge", i+1), 11+i)
+		s.edges = append(s.edges, edge)
+		hostsFile += edge.address + " " + edge.name + "\n"
+	}
 	s.workstation.write(t, "/etc/hosts", hostsFile)
-	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
 	s.workstation.write(t, "/root/.curlrc", "insecure\n") // curl need not verify the shop's certificate, because quickStart checks its issuer
 	// Copy the headgate package to /root on the workstation, and kubectl to /usr/bin. The script runs in the workstation's root folder.
 	product.Must(t, shell(t.Context(), s.workstation.root, `cp "$1" root && cp "$2" usr/bin`,
 		s.lab.deb(newVersion), kubelab.Program(*kubernetesRelease, "kubectl")))
-	s.runOnWorkstation(t, "mkdir -p .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; ssh-keyscan edge1 edge2 >.ssh/known_hosts")
+	s.runOnWorkstation(t, "mkdir -p .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519")
 	caRootPEM := startFakeLetsEncrypt(t)
 	for _, edge := range s.edges {
 		edge.write(t, "/etc/hosts", hostsFile)
 		edge.write(t, "/etc/ssl/certs/lab.pem", caRootPEM)
 		edge.write(t, "/root/.ssh/authorized_keys", s.workstation.read(t, "/root/.ssh/id_ed25519.pub"))
 		edge.mustRun(t, "apt-get -qq update")
+		s.runOnWorkstation(t, "ssh-keyscan "+edge.name+" >>.ssh/known_hosts")
 	}
-	s.cluster.AwaitNodes(t)
-	s.deploy(t, "shop")
 	return s
 }
 
@@ -198,7 +205,8 @@ spec:
 func (s *clusterSite) deploy(t *testing.T, namespace string) {
 	t.Helper()
 	s.cluster.Apply(t, fmt.Sprintf(webApplication, namespace, kubelab.Image))
-	s.cluster.Kubectl(t, "-n "+namespace+" wait daemonset/web --for=jsonpath={.status.numberReady}=2 --timeout=4m")
+	s.cluster.Kubectl(t, fmt.Sprintf("-n %s wait daemonset/web --for=jsonpath={.status.numberReady}=%d --timeout=4m",
+		namespace, len(s.cluster.Nodes)))
 }
 
 // rollOut restarts the shop's pods, which gives them new addresses, and waits until the shop is served again.
@@ -235,9 +243,13 @@ func (s *clusterSite) quickStart(t *testing.T) {
 	// The guide's first code block has all the commands.
 	s.runOnWorkstation(t, strings.ReplaceAll(blocks[0].Text, "192.0.2.", "10.77.0."))
 	s.awaitShop(t)
-	// Wait until the shop presents a certificate from the fake Let's Encrypt.
-	product.AwaitText(t, "Pebble", func() string {
-		return visitShop(t, applicationVIP).Must(t).TLS.PeerCertificates[0].Issuer.CommonName
-	})
+	awaitIssuedCertificate(t, applicationVIP)
 	s.runOnEdges(t, "headgate status --wait")
+}
+
+func awaitIssuedCertificate(t *testing.T, address string) {
+	t.Helper()
+	product.AwaitText(t, "Pebble", func() string {
+		return visitShop(t, address).Must(t).TLS.PeerCertificates[0].Issuer.CommonName
+	})
 }

@@ -113,7 +113,7 @@ func runInOwnProcess(t *testing.T) bool {
 	cmd.Env = append(os.Environ(), labDirEnv+"="+labDir, "PACKAGE_VERSION="+newVersion)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	if *kubernetesRelease != "" { // TestTheLifeOfACluster is slow and runs alone, so show its progress
+	if *kubernetesRelease != "" { // a test with a complete cluster is slow and runs alone, so show its progress
 		cmd.Stdout = io.MultiWriter(&out, os.Stdout)
 		cmd.Stderr = cmd.Stdout
 	}

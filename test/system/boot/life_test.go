@@ -480,6 +480,11 @@ func (h *hostLifecycle) testRemoveAndPurge(t *testing.T) {
 func (h *host) purge(t *testing.T) {
 	t.Helper()
 	h.apt(t, "purge headgate")
+	h.assertPurged(t)
+}
+
+func (h *host) assertPurged(t *testing.T) {
+	t.Helper()
 	// List the files (outside the repository and apt's caches), the users and the groups that still have headgate's name.
 	left := h.mustRun(t, `find / -xdev -name '*headgate*' -not -path '/proc/*' -not -path '/repo/*' -not -path '/var/lib/apt/*' `+
 		`-not -path '/var/cache/apt/*' -not -path '/sys/*'; find /run -name '*headgate*'; `+

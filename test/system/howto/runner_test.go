@@ -28,7 +28,7 @@ type host struct {
 	cluster *apiserver.Cluster
 	// configured is true if the guide's prerequisites include a running headgate.
 	configured bool
-	// skippedSection is the anchor of a section that needs a feature which the installed nginx lacks.
+	// skippedSection is the anchor of a section that needs something which this lab lacks, such as a feature of nginx.
 	skippedSection string
 }
 

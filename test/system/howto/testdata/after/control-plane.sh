@@ -1,5 +1,6 @@
 #!/bin/bash
 grep 'server: https://192.0.2.9:6443' /etc/headgate/kubeconfig
+eventually prints 'issuer: CN=Pebble' curl -sv --max-time 5 https://shop.example.com/
 
 # Once the cluster refuses anonymous requests for /readyz, only a check with the daemon's credentials can find the server ready.
 eventually kubectl delete --ignore-not-found clusterrolebinding system:public-info-viewer
