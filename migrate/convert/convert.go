@@ -331,11 +331,16 @@ func (m *migration) secretManifests() (all []*framework.Manifest) {
 
 // rbacManifest returns rbac.yaml: the roles that headgate needs for the converted objects, and the command that regenerates them.
 func (m *migration) rbacManifest() []byte {
-	options := rbac.From(m.configFile.Config)
+	options, flags := m.neededRoles()
+	return rbac.YAML(options, "headgate rbac "+flags)
+}
+
+func (m *migration) neededRoles() (options rbac.Options, flags string) {
+	options = rbac.From(m.configFile.Config)
 	if !m.usesGatewayAPI() {
-		return rbac.YAML(options, "headgate rbac --config headgate.yaml")
+		return options, "--config headgate.yaml"
 	}
-	command := "headgate rbac --config headgate.yaml --gateway-api"
+	flags = "--config headgate.yaml --gateway-api"
 	options.GatewayAPI = true
 	isGatewayWithInfrastructure := func(o *framework.Manifest) bool {
 		spec, _ := o.Body["spec"].(framework.Map)
@@ -343,7 +348,7 @@ func (m *migration) rbacManifest() []byte {
 	}
 	if slices.ContainsFunc(m.Manifests, isGatewayWithInfrastructure) {
 		options.GatewayServices = true // headgate creates a Service for such a Gateway.
-		command += " --gateway-services"
+		flags += " --gateway-services"
 	}
-	return rbac.YAML(options, command)
+	return options, flags
 }

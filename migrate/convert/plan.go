@@ -24,11 +24,10 @@ func (m *migration) writePlan() {
 	if m.PoolReason != "" {
 		m.addGeneralFinding(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.PoolReason)
 	}
-	// report.Kubectl formats a kubectl command. Its first argument is the namespace, or "" for none.
+	_, roleFlags := m.neededRoles()
 	m.addStep(m.gatewayCRDsInstruction()+
 		"Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/first-cluster.md).",
-		"headgate crd | kubectl apply -f -", "kubectl apply -f rbac.yaml",
-		report.Kubectl("headgate-system", "create", "token", "headgate", "--duration=8760h"))
+		"headgate bootstrap --minimal "+roleFlags+" --out KUBECONFIG")
 	m.addStep("On each edge host, add your addresses to headgate.yaml, install it with the kubeconfig, and start headgate.",
 		"install -m 640 -g headgate KUBECONFIG /etc/headgate/kubeconfig", "install -m 644 headgate.yaml /etc/headgate/headgate.yaml",
 		"headgate doctor", "systemctl enable --now headgate && systemctl restart headgate-vip")

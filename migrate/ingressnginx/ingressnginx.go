@@ -166,9 +166,13 @@ func (m *migration) renderRoles() []byte {
 	options := rbac.From(m.file.Config)
 	options.WritesStatus = true
 	options.Account.Name = m.accountName
-	command := "headgate rbac --config headgate.yaml --set status.enabled=true"
+	return rbac.YAML(options, "headgate rbac "+m.roleFlags())
+}
+
+func (m *migration) roleFlags() string {
+	flags := "--config headgate.yaml --set status.enabled=true"
 	if m.accountName != "headgate" {
-		command += fmt.Sprintf(" --service-account %s/%s", options.Account.Namespace, m.accountName)
+		flags += fmt.Sprintf(" --service-account %s/%s", rbac.From(m.file.Config).Account.Namespace, m.accountName)
 	}
-	return rbac.YAML(options, command)
+	return flags
 }

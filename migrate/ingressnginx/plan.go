@@ -50,10 +50,8 @@ func (m *migration) planManualChanges() {
 // planSideBySide adds the steps that start headgate next to ingress-nginx and compare the responses of both.
 func (m *migration) planSideBySide(compareCommands ...string) {
 	m.addStep(Step{
-		Text: "Let headgate read the cluster, and make a kubeconfig with a token of its ServiceAccount (docs/start/first-cluster.md).",
-		Lines: []string{
-			"kubectl apply -f rbac.yaml", report.Kubectl("headgate-system", "create", "token", m.accountName, "--duration=8760h"),
-		},
+		Text:  "Let headgate read the cluster, and make a kubeconfig with a token of its ServiceAccount (docs/start/first-cluster.md).",
+		Lines: []string{"headgate bootstrap --minimal " + m.roleFlags() + " --out KUBECONFIG"},
 	}, Step{})
 	start := Step{Text: "Start headgate on each edge host. ingress-nginx still gets all requests."}
 	// If headgate.yaml has no virtual IP (VIP) yet, the user must add one.

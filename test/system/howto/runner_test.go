@@ -128,7 +128,7 @@ func (h *host) runPrerequisiteGuide(page Page, section string) {
 	}
 }
 
-// startCluster starts an empty cluster, and saves two kubeconfigs: the administrator's, and one for headgate's ServiceAccount.
+// startCluster starts an empty cluster, and saves the administrator's kubeconfig.
 // Pods with the image traefik/whoami run this test binary instead.
 func (h *host) startCluster() {
 	self, err := os.Executable()
@@ -136,8 +136,6 @@ func (h *host) startCluster() {
 	product.Must(h.t, os.Symlink(self, h.scratch+"/whoami"))
 	h.cluster = apiserver.Start(h.t, apiserver.WithImage("traefik/whoami:*", h.scratch+"/whoami"))
 	h.writeFile(".kube/config", product.Read(h.t, h.cluster.KubeconfigPath))
-	h.cluster.Apply(h.t, product.Read(h.t, "testdata/account.yaml"))
-	h.writeFile("headgate.kubeconfig", product.Read(h.t, h.cluster.ServiceAccountKubeconfig(h.t, "headgate-system", "headgate")))
 }
 
 // runStep carries out one code block of a guide. The block holds YAML keys to add to an existing file, a file to save, commands that
