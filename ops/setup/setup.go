@@ -244,6 +244,9 @@ func writeSection(b *bytes.Buffer, name string, section any) {
 }
 
 func writeVIP(b *bytes.Buffer, v, defaults config.VIP) {
+	if len(v.All()) == 0 && v.Interface == "" && v.Listen == defaults.Listen {
+		return // an empty section is invalid
+	}
 	b.WriteString("\n# The addresses: each has one owner, and the next ready host takes it over.\nvip:\n")
 	if v.Interface != "" {
 		fmt.Fprintf(b, "  interface: %s\n", config.Quote(v.Interface))
