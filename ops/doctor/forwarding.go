@@ -129,31 +129,6 @@ func (r *checker) checkForwardChains(ctx context.Context, apiServers []vipclient
 	}
 }
 
-// reportControlPlaneFailures reports the failed connections to the control plane's VIP, and returns the other ones.
-func (r *checker) reportControlPlaneFailures(failures attempts, apiServers []vipclient.ControlPlaneEndpoint) (others attempts) {
-	var withoutServer, withServer attempts
-	for _, a := range failures {
-		isUp := func(e vipclient.ControlPlaneEndpoint) bool { return !e.Down && e.Address.Port() == a.Address.Port() }
-		switch {
-		case a.Address.Addr() != r.Config.VIP.ControlPlane.VIP():
-			others = append(others, a)
-		case slices.ContainsFunc(apiServers, isUp):
-			withServer = append(withServer, a)
-		default:
-			withoutServer = append(withoutServer, a)
-		}
-	}
-	if len(withoutServer) > 0 {
-		r.warn("install or start Kubernetes on a node of vip.controlPlane.nodes",
-			"no API server is up behind the control plane's VIP %s, which is normal until the first node is installed", withoutServer[0].Address)
-	}
-	if len(withServer) > 0 {
-		r.fail("let the control-plane nodes accept connections from the VIP, and route their replies to this host",
-			"%s, although an API server behind the control plane's VIP passes its health check", withServer.describeFailure())
-	}
-	return others
-}
-
 // checkBlockedPorts covers the service ports that a process on this host serves, instead of the kernel's forwarding. It warns if a firewall
 // has blocked real clients on such a port. It skips the ports that the port test has tried, because that result is more reliable.
 func (r *checker) checkBlockedPorts(ctx context.Context) {

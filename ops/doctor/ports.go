@@ -191,6 +191,7 @@ func (r *checker) reportDaemonPorts(ctx context.Context, inbound attempts) {
 
 // reportOutbound reports the ports of other hosts that this host could not connect to.
 func (r *checker) reportOutbound(ctx context.Context, outbound attempts) {
+	status, _ := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config)) // a missing process is reported elsewhere
 	for _, attemptsOnHost := range outbound.groupBy(func(a vipclient.Attempt) string { return a.Host }) {
 		host := attemptsOnHost[0].Host
 		// A refusal on FlowPort, over which the hosts sync the state of connections, is normal. A host listens on that port only once it has a
@@ -203,7 +204,8 @@ func (r *checker) reportOutbound(ctx context.Context, outbound attempts) {
 			r.fail(r.firewallFixForOtherHosts(ctx), "%s on %s: open sessions go on, but the hosts may not find each other after a restart",
 				failedBetweenHosts.describeFailure(), host)
 		}
-		if failed := attemptsOnHost.failedFor(vipclient.InProcess, vipclient.InKernel); len(failed) > 0 {
+		failed := r.reportMissingAPIServer(attemptsOnHost.failedFor(vipclient.InProcess, vipclient.InKernel), status.ControlPlane)
+		if len(failed) > 0 {
 			r.fail("headgate doctor on "+host+" finds the reason, and prints the command", "%s, which %s serves", failed.describeFailure(), host)
 		}
 	}

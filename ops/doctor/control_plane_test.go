@@ -25,3 +25,12 @@ func TestControlPlaneWithoutAPIServerIsOnlyAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestPartnerOfAControlPlaneWithoutAPIServerOnlyWarns(t *testing.T) {
+	r := &checker{}
+	r.Config.RuntimeDir = t.TempDir()
+	r.Config.VIP.ControlPlane.Address = "192.0.2.9"
+	vip := vipclient.Target{Address: netip.MustParseAddrPort("192.0.2.9:6443"), Use: vipclient.InKernel, Host: "edge1"}
+	r.reportOutbound(t.Context(), attempts{{Target: vip, From: "edge2", Outcome: vipclient.Refused}})
+	expectFindings(t, r, "warn no API server is up")
+}
