@@ -13,6 +13,9 @@ import (
 	"headgate/test/kit/product"
 )
 
+// etcdTag makes kubeadm pass the flags of etcd 3.5.
+const etcdTag = "3.5.16-0"
+
 // DownloadEtcd returns a file tree with etcd 3.5, because conda-forge's 3.4 lacks flags that kubeadm passes. Call it once before you enter
 // a network namespace.
 func DownloadEtcd(ctx context.Context) (string, error) {
@@ -26,12 +29,12 @@ func NewForKubeadm(t testing.TB, config Config) *Cluster {
 	etcd, err := DownloadEtcd(t.Context())
 	product.Must(t, err)
 	c.assembleImage()
-	images := Shell(t, fmt.Sprintf("%q config images list --image-repository localhost --kubernetes-version %s",
+	images := Shell(t, fmt.Sprintf("%q config images list --image-repository localhost --kubernetes-version %s 2>/dev/null",
 		c.program("kubeadm"), c.kubeadmVersion()))
 	c.writeImage("control-plane", fmt.Sprintf(`mkdir bin lib; ln -s lib lib64
 		for name in apiserver controller-manager scheduler; do cp -L %q/kube-$name bin; done
 		cp %[2]q/usr/bin/etcd bin; cp -L %[2]q/usr/lib/*/libc.so.6 %[2]q/usr/lib/*/ld-linux* lib`, c.program(""), etcd),
-		strings.Fields(images)...)
+		append(strings.Fields(images), "localhost/etcd:"+etcdTag)...)
 	for i := range config.Nodes {
 		c.Nodes = append(c.Nodes, c.newNode(fmt.Sprint("node", i+1), firstNodeOctet+i, i))
 	}
@@ -51,7 +54,8 @@ func (c *Cluster) KubeadmInit(t testing.TB, configuration, command string) (outp
 	t.Helper()
 	// These keys keep kubeadm from looking for a release or an image outside the lab.
 	configuration += "imageRepository: localhost\nkubernetesVersion: " + c.kubeadmVersion() + "\n"
-	writeFile(t, c.path("kubeadm.yaml"), []byte(configuration+"dns: {disabled: true}\nproxy: {disabled: true}\n"))
+	configuration += "etcd: {local: {imageTag: " + etcdTag + "}}\ndns: {disabled: true}\nproxy: {disabled: true}\n"
+	writeFile(t, c.path("kubeadm.yaml"), []byte(configuration))
 	output = c.Kubeadm(t, c.Servers[0], command)
 	kubeconfig = c.runOnNode(t, c.Servers[0], "cat /etc/kubernetes/admin.conf")
 	writeFile(t, c.path("kubeconfig"), []byte(kubeconfig))
