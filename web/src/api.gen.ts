@@ -823,6 +823,7 @@ export interface AdminSource {
   storedCopyError?: string;
   apiServer?: string;
   otherApiServers?: string[];
+  failedApiServer?: string;
   missingPermissions?: string[];
   credential?: AdminCredential;
   caRotated?: boolean;
