@@ -12,7 +12,7 @@ import (
 // types, which takes minutes.
 func TestNestedModulesUseSameLibraryVersions(t *testing.T) {
 	// client-go does not depend on these libraries, so their versions may differ.
-	exempt := []string{"github.com/godbus/dbus/v5", "github.com/mdlayher/netlink"}
+	exempt := []string{"github.com/godbus/dbus/v5", "github.com/mdlayher/netlink", "sigs.k8s.io/gateway-api"}
 	mainVersions := requiredVersions(readRepoFile(t, "go.mod"))
 	if mainVersions["k8s.io/client-go"] == "" {
 		t.Fatal("found no version of client-go in go.mod: is the pattern still right?")
@@ -45,10 +45,10 @@ func TestAllModulesUseOneToolchain(t *testing.T) {
 	}
 }
 
-// requiredVersions parses the require blocks of a go.mod file into a map from module path to version.
+// requiredVersions parses the require blocks of a go.mod file into a map from module path to version. A later replace line wins.
 func requiredVersions(goMod string) map[string]string {
 	versions := map[string]string{}
-	for _, m := range regexp.MustCompile(`(?m)^\t(\S+) (v\S+)`).FindAllStringSubmatch(goMod, -1) {
+	for _, m := range regexp.MustCompile(`(?m)^(?:\t|replace \S+ => )(\S+) (v\S+)`).FindAllStringSubmatch(goMod, -1) {
 		versions[m[1]] = m[2]
 	}
 	return versions
