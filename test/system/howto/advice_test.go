@@ -73,7 +73,8 @@ func (h *host) doctorsFix(finding string) string {
 		h.t.Fatalf("read doctor's report: %v\n%s", err, output)
 	}
 	i := slices.IndexFunc(report.Lines, func(line doctor.Line) bool {
-		return line.Verdict != doctor.OK && strings.Contains(fmt.Sprint(line.Code, line.Message), finding)
+		refersToOtherLines := strings.HasPrefix(line.Fix, "see the other findings")
+		return line.Verdict != doctor.OK && !refersToOtherLines && strings.Contains(fmt.Sprint(line.Code, line.Message), finding)
 	})
 	if i < 0 {
 		return ""
