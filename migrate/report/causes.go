@@ -83,9 +83,10 @@ func (f Finding) acceptHint() string {
 }
 
 // CauseID returns the ID of a cause for the flag --accept. It is a hash of the texts, so it is stable between runs.
-// Users keep these IDs in their scripts. So do not reword the message of a released finding: its ID would change.
+// Users keep these IDs in their scripts. So a reworded finding must be hashed in its released wording.
 func CauseID(subject, message string) string {
 	const lengthInBytes = 4
+	message = strings.Replace(message, "namespaces, and run 'headgate bootstrap'", "namespaces, and apply 'headgate rbac' again", 1)
 	sum := sha256.Sum256([]byte(subject + "\x00" + message))
 	return hex.EncodeToString(sum[:lengthInBytes])
 }
