@@ -21,14 +21,14 @@ import (
 const maxCausesPerCode = 10
 
 // Status prints what needs attention on an edge host, and what it serves. Internals appear only if they have a fault.
-func Status(w io.Writer, s admin.Status) error { return (&statusPage{}).print(w, s) }
+func Status(w io.Writer, s admin.Status) error { return (&statusPage{}).write(w, s) }
 
 // VerboseStatus is Status with all internals.
 func VerboseStatus(w io.Writer, s admin.Status) error {
-	return (&statusPage{verbose: true}).print(w, s)
+	return (&statusPage{verbose: true}).write(w, s)
 }
 
-func (p *statusPage) print(w io.Writer, s admin.Status) error {
+func (p *statusPage) write(w io.Writer, s admin.Status) error {
 	p.Page, p.now = terminal.Page{LabelWidth: 13, ControlReplacement: ' '}, s.Time
 	conditions := s.AllConditions()
 	p.AddLine("headgate", "%s", formatState(conditions.State()))

@@ -124,6 +124,7 @@ func sourceCauses() []cause {
 		{health.AddressNotPublished, noFailure, func(h *host) { // The tests of ops/symptoms cause it.
 			h.Conditions.Add(health.AddressNotPublished, "Ingresses get no address")
 		}},
+		{health.KubeconfigServerDown, noFailure, func(h *host) { h.Source.FailedAPIServer = "https://192.0.2.9:6443" }},
 		{health.BuildSlow, noFailure, func(h *host) { h.builds.Start(h.Time.Add(-time.Minute)) }},
 	}
 }

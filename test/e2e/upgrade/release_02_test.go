@@ -117,7 +117,7 @@ func (h host) checkServesWithoutDaemon(t *testing.T, keyID string) {
 		product.RunWith(t, h.network.Start, h.Command(process, "run"), h.Dir)
 	}
 	h.awaitOutput(t, `routes +1 to pods installed`, "vip", "status")
-	h.awaitOutput(t, `services +3 addresses, 1 ports`, "vip", "status")
+	h.awaitOutput(t, `services +3 addresses, 1 port\b`, "vip", "status")
 	h.awaitOutput(t, keyID+` in use\s+key +9a3d15a7 retired`, "gossip", "status") // 9a3d15a7 is the key from before the rotation
 	product.Until(t, "the stream to be served", func() bool { return h.curl(t, "http://192.0.2.29:7000/relayed") == "/relayed" })
 }
