@@ -39,13 +39,13 @@ func (g *Guard) probeWhileUnconfirmed(ctx context.Context) error {
 		began := time.Now()
 		silent := g.probeAll(ctx, g.currentView().probeTargets(g.unconfirmedClusters()))
 		if len(silent) > 0 && anyResponds(ctx, g.witnesses(ctx)) {
-			g.noteSilence(silent)
+			g.noteSilence(silent, (*tracker).noteFailure)
 			silent = nil
 		}
 		retry.Sleep(ctx, probePause)
 		// A router that drops probes still answers the ARP or NDP requests that they cause, though only about twice a minute.
 		if len(silent) > 0 && hostnet.RouterConfirmedSince(began) {
-			g.noteSilence(silent)
+			g.noteSilence(silent, (*tracker).noteFailureWitnessedByARP)
 			continue
 		}
 		for _, e := range silent {
@@ -61,10 +61,10 @@ func (g *Guard) note(e Endpoint, result func(*tracker, time.Time, Endpoint)) {
 }
 
 // noteSilence is for endpoints that were silent while a witness responded. That witness may be on another interface than the endpoint.
-func (g *Guard) noteSilence(silent []Endpoint) {
+func (g *Guard) noteSilence(silent []Endpoint, failure func(*tracker, time.Time, Endpoint)) {
 	for _, e := range silent {
 		if hostnet.HasLinkTo(e.Address.Addr()) {
-			g.note(e, (*tracker).noteFailure)
+			g.note(e, failure)
 		} else {
 			g.note(e, (*tracker).noteIsolation)
 		}

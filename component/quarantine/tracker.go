@@ -42,10 +42,11 @@ type clusterState struct {
 
 // history is what the probes of one endpoint have shown.
 type history struct {
-	lastConnected       time.Time
+	lastConnected       time.Time // postponed by the time for which this host has been isolated since
 	lastFailed          time.Time
 	consecutiveFailures int
 	isolated            bool // this host had no network during the last probe
+	witnessedByARP      bool
 	// releasedByAdmin exempts the endpoint from quarantine until its next successful probe. An administrator sets it with `headgate accept`.
 	releasedByAdmin bool
 }
@@ -79,13 +80,28 @@ func (t *tracker) noteConnected(now time.Time, e Endpoint) {
 func (t *tracker) noteFailure(now time.Time, e Endpoint) {
 	h := t.histories[e]
 	h.lastConnected = cmp.Or(h.lastConnected, now) // without any success, count from the first failure
+	if h.isolated && h.consecutiveFailures > 0 {
+		h.lastConnected = h.lastConnected.Add(now.Sub(h.lastFailed))
+	}
 	h.consecutiveFailures++
-	h.lastFailed, h.isolated = now, false
+	h.lastFailed, h.isolated, h.witnessedByARP = now, false, false
 	t.histories[e] = h
 }
 
-// noteIsolation records a probe that was lost while this host's own network did not work. Such a time counts as downtime only if the
-// endpoint has failed both before and after it.
+// noteFailureWitnessedByARP is for a host whose only witness is a router that drops probes. Such a host seems isolated between the
+// router's rare ARP replies, so the time between two of them counts.
+func (t *tracker) noteFailureWitnessedByARP(now time.Time, e Endpoint) {
+	before := t.histories[e]
+	t.noteFailure(now, e)
+	h := t.histories[e]
+	if before.witnessedByARP {
+		h.lastConnected = before.lastConnected
+	}
+	h.witnessedByARP = true
+	t.histories[e] = h
+}
+
+// noteIsolation records a probe that was lost while this host's own network did not work. That time is no downtime.
 func (t *tracker) noteIsolation(_ time.Time, e Endpoint) {
 	h := t.histories[e]
 	h.isolated = true

@@ -43,7 +43,10 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 		"newCA up down down down held":                          true,
 		"newCA up down down down withheld":                      true,
 		"newCA up down down down accept up down down down":      true, // accept protects the pod only until its next "up"
-		"newCA up down cut cut down":                            true,
+		"newCA up down cut cut down up":                         false,
+		"newCA up down cut cut arp up":                          false,
+		"newCA up down cut cut down down down":                  true,
+		"newCA up arp cut cut arp":                              true,
 		"outage up down down down cut newCA":                    true,
 		"newCA up cut cut cut cut up":                           false,
 		"newCA up cut cut cut cut down down up":                 false, // The switch brings up the router's port before the nodes' ports.
@@ -68,6 +71,9 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 			case "down":
 				now = now.Add(10 * time.Second)
 				tracker.noteFailure(now, pod)
+			case "arp": // like "down", but only an ARP reply shows that the network works
+				now = now.Add(10 * time.Second)
+				tracker.noteFailureWitnessedByARP(now, pod)
 			case "cut":
 				now = now.Add(10 * time.Second)
 				tracker.noteIsolation(now, pod)
