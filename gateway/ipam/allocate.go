@@ -62,7 +62,7 @@ type Lease struct {
 	// The two differ until the status has been updated.
 	Assigned []model.ServiceAddress `json:"Assigned"`
 	Served   []model.ServiceAddress `json:"Served"`
-	// Requested is set if the owner asks for an address or a pool.
+	// Requested is set if the owner has asked for these addresses or their pool.
 	Requested bool `json:"Requested,omitempty"`
 }
 
@@ -160,7 +160,9 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		if r.hasForeignStatus {
 			continue
 		}
-		lease := Lease{Owner: r.Key(), Assigned: r.assigned, Served: r.assigned, Requested: r.Addresses.Pool != "" || len(r.Addresses.Wanted) > 0}
+		lease := Lease{Owner: r.Key(), Assigned: r.assigned, Served: r.assigned}
+		keepsRequested := r.previousLease.Requested && len(r.assigned) > 0 && slices.Equal(r.assigned, r.previousLease.Assigned)
+		lease.Requested = r.Addresses.Pool != "" || len(r.Addresses.Wanted) > 0 || keepsRequested
 		if !in.ServesAtOnce(r.Claim) {
 			// Keep serving the current addresses until the new assignment appears in the status.
 			lease.Served = r.current

@@ -73,6 +73,7 @@ func TestTheHistoryDoesNotChooseThePool(t *testing.T) {
 	for want, others := range map[string]string{"admin=21": "a=20", "admin=20": "a=20 b=21 c=22 d=23 e=24"} {
 		cluster := &fakeCluster{t: t}
 		cluster.applyAndExpect(others + " admin=200@public")
+		cluster.applyAndExpect(others + " admin=200")
 		cluster.applyAndExpect("")
 		text := cluster.history.Text()
 		fromRelease05 := ParseHistory(strings.ReplaceAll(text, " requested", ""))
