@@ -29,7 +29,26 @@ func PlaceBodies(p Paths, worker Account) error {
 	if !canTraverse(worker, filepath.Dir(p.Bodies)) {
 		return fmt.Errorf("%w: the proxy's workers cannot pass through to %s", ErrBodiesInMemory, p.Bodies)
 	}
-	return linkFoldersToDisk(p, worker, slices.Concat(nginxconf.TempFolders(), nginxconf.CacheFolders()))
+	err := linkFoldersToDisk(p, worker, slices.Concat(nginxconf.TempFolders(), nginxconf.CacheFolders()))
+	if err != nil || worker.User == "" {
+		return err
+	}
+	return chownSavedState(p.Bodies, worker)
+}
+
+// chownSavedState keeps the workers' files readable after a change of proxy.user. os.Root confines a worker's symlinks.
+func chownSavedState(folder string, worker Account) error {
+	root, err := os.OpenRoot(folder)
+	if err != nil {
+		return err
+	}
+	for _, pattern := range []string{"quotas", "quotas/*", "logouts", "logouts/*", "bindings", "bindings/*"} {
+		names, _ := fs.Glob(root.FS(), pattern) // It fails only for a malformed pattern.
+		for _, name := range names {
+			err = errors.Join(err, root.Lchown(name, worker.UID, worker.GID))
+		}
+	}
+	return errors.Join(err, root.Close())
 }
 
 // PlaceCache moves the response cache of a running nginx to disk. It is needed if an older release has started that nginx, and has left the

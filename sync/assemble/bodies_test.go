@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"headgate/config"
@@ -84,5 +85,19 @@ func TestPlaceCache(t *testing.T) {
 		if cacheIsOnDisk != bodiesAreOnDisk {
 			t.Errorf("bodies on disk: %t; the cache is linked to %q", bodiesAreOnDisk, target)
 		}
+	}
+}
+
+func TestLogoutsFollowAChangeOfTheWorkersAccount(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root to change the owner of a file")
+	}
+	p := makeTestPaths(t)
+	file := filepath.Join(p.Bodies, "logouts", "shop.sessions")
+	var stat syscall.Stat_t
+	err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, nil, 0o600), os.Chown(file, 4711, 4711),
+		PlaceBodies(p, Account{User: "root"}), syscall.Stat(file, &stat))
+	if err != nil || stat.Uid != 0 {
+		t.Errorf("the owner is %d, and the error %v", stat.Uid, err)
 	}
 }

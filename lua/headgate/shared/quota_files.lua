@@ -37,7 +37,7 @@ const char *headgate_quota_error(int number) asm("strerror");
 -- Constants from Linux's fcntl.h, sys/file.h and errno.h.
 local RDWR_CREAT_CLOEXEC = 0x80042 -- O_RDWR | O_CREAT | O_CLOEXEC
 local RDWR_CLOEXEC, RDONLY_CLOEXEC = 0x80002, 0x80000
-local AT_EMPTY_PATH, STATX_NLINK = 0x1000, 4
+local AT_FDCWD, AT_EMPTY_PATH, STATX_NLINK = -100, 0x1000, 4
 local LOCK_EX = 2
 local LOCK_UN = 8
 local ENOENT, EINTR, EACCES, ENOTDIR, EROFS = 2, 4, 13, 20, 30
@@ -263,10 +263,14 @@ end
 function _M:get(name, key, now)
     local fd, offset, value = lock_slot(self, name, RDWR_CLOEXEC, key, nil, now)
     if not fd then
-        -- Workers that may not enter the state directory have never written to it.
         local errno = ffi.errno()
-        local is_absent = errno == ENOENT or errno == ENOTDIR or errno == EACCES
-        return nil, not is_absent and errno_message(self, "open", name) or nil
+        if errno == ENOENT or errno == ENOTDIR then
+            return nil
+        end
+        local message = errno_message(self, "open", name)
+        -- Workers that may not enter the state directory have never written to it.
+        local is_out_of_reach = errno == EACCES and C.headgate_quota_stat(AT_FDCWD, self.folder, 0, STATX_NLINK, file_status) ~= 0
+        return nil, not is_out_of_reach and message or nil
     end
     local err = not offset and errno_message(self, "read", name) or nil
     C.headgate_quota_flock(fd, LOCK_UN)

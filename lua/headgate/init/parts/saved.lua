@@ -34,7 +34,7 @@ end
 return {
     bindings = bindings,
     catch_up = function()
-        logouts.catch_up()
+        logouts.catch_up(config.load)
         bindings.catch_up()
     end,
     remove_expired = function()
