@@ -36,6 +36,7 @@ func TestAGatewayForTheClusterGetsNoPublicAddress(t *testing.T) {
 		{addresses: "{routability: Cluster}, {}"},
 		{addresses: "{routability: Cluster}", inService: true},
 		{addresses: "{routability: Cluster}, {}", inService: true, served: true},
+		{addresses: "{value: 192.0.2.10, routability: Cluster}, {}", inService: true},
 		{addresses: `{routability: ""}`, served: true},
 	} {
 		s := newScene(t)

@@ -100,15 +100,18 @@ func (l *listener) checkFiltersIn(draft snapshot.Object) string {
 	return ""
 }
 
-// checkRoutability returns a fault if a Gateway limits from where an address may be reached, and whether it does so for all its addresses.
-func checkRoutability(obj *snapshot.Gateway) (_ *fault, limitsAll bool) {
+// checkRoutability returns a fault if a Gateway limits from where an address may be reached, and whether that may concern one in use.
+func checkRoutability(obj *snapshot.Gateway) (_ *fault, mustStop bool) {
 	limited := slices.DeleteFunc(obj.UnknownFields.List(), func(field string) bool { return !routabilityFields.MatchString(field) })
 	if len(limited) == 0 {
 		return nil, false
 	}
+	for i, address := range obj.Spec.Addresses {
+		mustStop = mustStop || address.Value != "" && slices.Contains(limited, fmt.Sprintf("spec.addresses[%d].routability", i))
+	}
 	return newFault(limited[0], gatewayv1.GatewayReasonUnsupportedAddress, "headgate has only addresses that are reachable from outside the "+
 		"cluster; use another GatewayClass, or ask for a private pool with headgate.io/address-pool and then remove the field",
-	), len(limited) >= len(obj.Spec.Addresses)
+	), mustStop || len(limited) >= len(obj.Spec.Addresses)
 }
 
 // checkUnknownRuleFields makes a rule invalid if an unknown field may restrict access to it, and returns why. Otherwise it returns "".
