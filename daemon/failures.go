@@ -9,6 +9,7 @@ import (
 
 	"headgate/api/admin"
 	"headgate/gateway/failure"
+	"headgate/gateway/snapshot"
 	"headgate/internal/health"
 	"headgate/internal/tick"
 	"headgate/ops/symptoms"
@@ -40,6 +41,11 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 			failingPods := symptoms.FailingPodEvents(queryCtx, rp.telemetry.plane.control, loopStatus.Result, loopStatus.Objects)
 			cancel()
 			rp.inputs.source.reportTraffic(ctx, failingPods)
+			unclaimed := map[snapshot.Key]string{}
+			for _, service := range rp.unclaimedServices() {
+				unclaimed[snapshot.Key{Namespace: service.Namespace, Name: service.Name}] = service.Reason
+			}
+			rp.inputs.source.reportTraffic(ctx, symptoms.UnservedEvents(time.Now(), loopStatus.Result, loopStatus.Objects, unclaimed))
 		}
 	}
 }

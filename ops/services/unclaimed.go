@@ -15,19 +15,18 @@ func Unclaimed(all []*snapshot.Service, c config.LoadBalancer) (list []Service) 
 		if lb == nil || len(lb.Status.Addresses) > 0 || lb.Status.HasHostname || lb.Class != "" && lb.Class != c.Class {
 			continue
 		}
-		var causes, settings []string
+		var causes []string
 		if !c.Enabled() {
-			causes, settings = append(causes, "there is no address pool"), append(settings, "loadBalancer.pools")
+			causes = append(causes, "there is no address pool; "+
+				"set loadBalancer.pools in headgate.yaml on each edge host, and run `headgate reload`")
 		}
 		if lb.Class == "" && !c.WithoutClass {
-			causes, settings = append(causes, "it lacks the loadBalancerClass "+c.Class), append(settings, "loadBalancer.withoutClass")
+			causes = append(causes, "it lacks the loadBalancerClass "+c.Class+"; delete it and create it with that class, "+
+				"or set loadBalancer.withoutClass on each edge host if no other controller assigns addresses")
 		}
 		if len(causes) > 0 {
-			list = append(list, Service{
-				Kind: "Service", Namespace: s.Namespace, Name: s.Name, State: Pending,
-				Reason: strings.Join(causes, ", and ") + "; set " + strings.Join(settings, " and ") +
-					" in headgate.yaml on each edge host, and run `headgate reload`",
-			})
+			reason := strings.Join(causes, ". Also, ")
+			list = append(list, Service{Kind: "Service", Namespace: s.Namespace, Name: s.Name, State: Pending, Reason: reason})
 		}
 	}
 	return list

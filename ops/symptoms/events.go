@@ -56,7 +56,7 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 		diagnosis := summary.Explanation + ". " + summary.Advice
 		if len(events) < maxDetailedEvents {
 			// The most helpful diagnosis says why the Service has no endpoints, for example that its selector matches no pod.
-			noEndpointsCause := whyNoEndpoints(summary, objects) // "" if no such cause is found
+			noEndpointsCause := whyNoEndpoints(summary, model.TCP, objects) // "" if no such cause is found
 			generalCause := describeCause(summary, observations, built.Model) + ". " + summary.Advice
 			diagnosis = cmp.Or(noEndpointsCause, generalCause)
 		}

@@ -107,12 +107,15 @@ func TestTheEventSaysWhyAServiceHasNoEndpoints(t *testing.T) {
 		"a wrong port name":  {"web", nil, ready, `has a container port named "app"`},
 		"a failing probe":    {"web", ports, []snapshot.Endpoint{{Ready: false}}, "none of them is ready"},
 		"pods that are back": {"web", ports, ready, genericMessage},
+		"an ExternalName":    {"outside", nil, nil, `"nowhere.test" of Service shop/outside`},
 		"a deleted Service":  {"gone", nil, nil, genericMessage},
 		"another namespace":  {"private/web", nil, nil, genericMessage},
 	} {
 		objects := &snapshot.Snapshot{
 			Ingresses: []*snapshot.Ingress{{Meta: metaInShopNamespace("web")}},
-			Services:  []*snapshot.Service{service},
+			Services: []*snapshot.Service{
+				{Meta: metaInShopNamespace("outside"), Type: snapshot.ServiceExternalName, ExternalName: "nowhere.test"}, service,
+			},
 			EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
 				Meta: metaInShopNamespace("web-1"), Service: service.Key, Ports: c.ports, Endpoints: c.pods,
 			}),
@@ -129,7 +132,7 @@ type unroutedShop struct{ fixedFailures }
 
 func (unroutedShop) WasUnrouted(host string) bool { return host == "shop.test" }
 
-// A route gets an Event only if clients have requested its host, and all its parents are missing Gateways in its own namespace. In each
+// A route gets an Event only if clients have requested its host, and all its parents are missing Gateways. In each
 // case, only the Gateway "edge" exists, and clients have requested only the host shop.test.
 func TestARouteWhoseGatewayIsMissingGetsAnEvent(t *testing.T) {
 	type parents = []gatewayv1.ParentReference
@@ -142,7 +145,7 @@ func TestARouteWhoseGatewayIsMissingGetsAnEvent(t *testing.T) {
 		"no requests":         {"quiet.test", parents{{Name: "typo"}}, false},
 		"no parents":          {"shop.test", nil, false},
 		"one existing parent": {"shop.test", parents{{Name: "typo"}, {Name: "edge"}}, false},
-		"another namespace":   {"shop.test", parents{{Name: "typo", Namespace: new(gatewayv1.Namespace("private"))}}, false},
+		"another namespace":   {"shop.test", parents{{Name: "typo", Namespace: new(gatewayv1.Namespace("infra"))}}, true},
 		"a route of a mesh":   {"shop.test", parents{{Name: "web", Kind: new(gatewayv1.Kind("Service"))}}, false},
 	} {
 		route := &snapshot.HTTPRoute{Meta: metaInShopNamespace("web")}
@@ -156,7 +159,7 @@ func TestARouteWhoseGatewayIsMissingGetsAnEvent(t *testing.T) {
 		events := Events(unroutedShop{oneFailure}, &compose.Result{Model: &model.Model{}}, objects)
 		if gotEvent := len(events) > 0; gotEvent != c.wantEvent {
 			t.Errorf("%s: got %+v, want an Event: %t", name, events, c.wantEvent)
-		} else if gotEvent && !strings.Contains(events[0].Message, "there is no Gateway shop/typo") {
+		} else if gotEvent && !strings.Contains(events[0].Message, "no Gateway "+keyOfParent("shop", c.parents[0]).String()) {
 			t.Errorf("%s: the Event does not name the missing Gateway: %+v", name, events)
 		}
 	}

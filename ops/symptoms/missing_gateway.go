@@ -29,12 +29,13 @@ func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot)
 		if route.UID == "" || !allParentsMissing(route.Namespace, parents, gateways) || !slices.ContainsFunc(hosts, wasUnrouted) {
 			return
 		}
-		cause := fmt.Sprintf("there is no Gateway %s/%s", route.Namespace, parents[0].Name) // allParentsMissing is false for an empty list
+		parent := keyOfParent(route.Namespace, parents[0]) // allParentsMissing is false for an empty list
+		cause := fmt.Sprintf("there is no Gateway %s in the namespaces that it reads", parent)
 		events = append(events, kubestatus.TrafficEvent{
 			Object: problem.Object{Kind: kind, Namespace: route.Namespace, Name: route.Name, UID: route.UID},
 			Reason: "NotServed", Cause: cause, LowPriority: true,
 			Message: "Requests for this host name get 404 from headgate, because " + cause +
-				". Correct the name in spec.parentRefs, or add the Gateway's namespace there.",
+				". Write the Gateway's name and namespace in spec.parentRefs.",
 		})
 	}
 	for _, route := range objects.HTTPRoutes {
@@ -46,15 +47,20 @@ func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot)
 	return events
 }
 
-// allParentsMissing reports whether each parent is a missing Gateway in the route's own namespace. A parent in another namespace never
-// counts as missing: headgate may not watch that namespace, and an Event must not reveal what exists there.
+func keyOfParent(namespace string, parent gatewayv1.ParentReference) snapshot.Key {
+	if parent.Namespace != nil {
+		namespace = string(*parent.Namespace)
+	}
+	return snapshot.Key{Namespace: namespace, Name: string(parent.Name)}
+}
+
+// allParentsMissing also looks into other namespaces. That reveals nothing, because a Gateway that exists shows in the route's status.
 func allParentsMissing(namespace string, parents []gatewayv1.ParentReference, gateways map[snapshot.Key]bool) bool {
 	for _, parent := range parents {
 		hasGatewayKind := parent.Kind == nil || *parent.Kind == "Gateway"
 		hasGatewayGroup := parent.Group == nil || *parent.Group == gatewayv1.GroupName
 		isGateway := hasGatewayKind && hasGatewayGroup
-		isLocal := parent.Namespace == nil || string(*parent.Namespace) == namespace
-		if !isGateway || !isLocal || gateways[snapshot.Key{Namespace: namespace, Name: string(parent.Name)}] {
+		if !isGateway || gateways[keyOfParent(namespace, parent)] {
 			return false
 		}
 	}

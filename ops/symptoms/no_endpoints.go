@@ -7,29 +7,32 @@ import (
 	"strings"
 
 	"headgate/gateway/failure"
+	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
 
-// whyNoEndpoints diagnoses a route whose requests fail because its Service has no endpoints. It recognizes three causes: a wrong
-// selector, a named targetPort that no pod has, and pods that are not ready. It returns the cause and the fix as text for a Kubernetes
-// Event, or "" if none of the causes applies.
+// whyNoEndpoints returns why the Service of a failing route has no endpoints, and the fix, or "" if it finds no cause.
 //
 // summary describes the route's failed requests. The result is also "" if its Service is in another namespace, which is written as
 // "namespace/name", because the Event must reveal nothing about other namespaces.
-func whyNoEndpoints(summary failure.Summary, objects *snapshot.Snapshot) string {
+func whyNoEndpoints(summary failure.Summary, transport model.Transport, objects *snapshot.Snapshot) string {
 	if summary.Reason != "no-endpoints" || strings.Contains(summary.Service, "/") {
 		return ""
 	}
 	namespace, _, _ := strings.Cut(summary.Object, "/") // Object is the "namespace/name" of the Ingress or route
 	kind, _ := snapshot.KindNamed("Service")
 	service, found := kind.Find(objects, snapshot.Key{Namespace: namespace, Name: summary.Service}).(*snapshot.Service)
-	if !found || !service.HasSelector || service.Type == snapshot.ServiceExternalName { // The causes concern only Services that select pods.
+	if found && service.Type == snapshot.ServiceExternalName {
+		return fmt.Sprintf("the externalName %q of Service %s does not resolve to an address that headgate may use. "+
+			"Correct it; `kubectl describe service` shows the error.", service.ExternalName, summary.Backend())
+	}
+	if !found || !service.HasSelector {
 		return ""
 	}
 	// Find the Service port that the route refers to, by name or by number.
 	index := slices.IndexFunc(service.Ports, func(p snapshot.ServicePort) bool {
 		isReferenced := p.Name == summary.Port || strconv.Itoa(int(p.Number)) == summary.Port
-		return isReferenced && p.Protocol == "TCP"
+		return isReferenced && strings.EqualFold(p.Protocol, string(transport))
 	})
 	if index < 0 {
 		return ""

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	networkingv1 "k8s.io/api/networking/v1"
 
@@ -75,6 +76,32 @@ func TestAVIPThatIsNotPublished(t *testing.T) {
 		change(&c, ing)
 		if got := UnpublishedAddress(c, built, &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ing}}); (len(got) == 1) != (name == "warns") {
 			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
+func TestUnservedObjectsGetAnEventOnceTheyHaveSettled(t *testing.T) {
+	typo, correct := &snapshot.Gateway{Meta: metaIn("blog")}, &snapshot.Gateway{Meta: metaIn("shop")}
+	typo.Spec.GatewayClassName, correct.Spec.GatewayClassName = "wbe", "web"
+	objects := &snapshot.Snapshot{
+		Gateways: []*snapshot.Gateway{typo, correct}, GatewayClasses: []*snapshot.GatewayClass{{Meta: metaIn("")}},
+		Services: []*snapshot.Service{
+			{Meta: metaIn("blog")}, {Meta: metaIn("shop"), HasSelector: true, Ports: []snapshot.ServicePort{{Number: 53, Protocol: "UDP"}}},
+		},
+	}
+	built := &compose.Result{Model: &model.Model{Streams: []*model.Stream{
+		{Kind: "Service", Namespace: "shop", Name: "web", Transport: model.UDP, Upstream: "shop/web/53#udp4"},
+		{Kind: "Service", Namespace: "blog", Name: "web", Transport: model.UDP, Upstream: "shop/web/53#udp4"},
+	}}}
+	unclaimed := map[snapshot.Key]string{metaIn("blog").Key: "there is no address pool"}
+	if events := UnservedEvents(typo.Created, built, objects, unclaimed); len(events) > 0 {
+		t.Errorf("new objects get %+v", events)
+	}
+	events := UnservedEvents(typo.Created.Add(time.Minute), built, objects, unclaimed)
+	want := []string{"no address pool", `no GatewayClass "wbe"`, "the selector of Service shop/web"}
+	for i, text := range want {
+		if len(events) != len(want) || !strings.Contains(events[i].Message, text) {
+			t.Fatalf("got %+v, want %q", events, want)
 		}
 	}
 }
