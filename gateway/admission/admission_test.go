@@ -193,6 +193,8 @@ func TestNewIngresses(t *testing.T) {
 		{ingress(`configuration-snippet: "access_by_lua_block { ngx.exit(403) }"`, "new.test", "/"), "refuse Unsupported"},
 		{ingress("use-regex: 'true'", "new.test", "/a/(.*)")},
 		{ingress("use-regex: 'true'", "new.test", "/(?<)"), "refuse InvalidRegex"},
+		{ingress("rewrite-target: /$1", "new.test", "/a/(.*)")},
+		{ingress("rewrite-target: /$2", "new.test", "/a/(.*)"), "warn MissingGroup"},
 		{ingress("ssl-ciphers: HIGH", "new.test", "/")},
 		{ingress("ssl-ciphers: BOGUS", "new.test", "/"), "refuse ConfigRejected"},
 		{ingress("", "shop.test", "/"), "refuse PathConflict"}, // shop/first already serves this path

@@ -38,6 +38,8 @@ const (
 	InvalidHost Reason = "InvalidHost"
 	// LiteralPath: a path looks like a pattern, but is matched as plain text.
 	LiteralPath Reason = "LiteralPath"
+	// MissingGroup: a rewrite-target uses a capture group that the path does not have.
+	MissingGroup Reason = "MissingGroup"
 	// InvalidPath: a path does not begin with "/", is too long or holds control bytes.
 	InvalidPath Reason = "InvalidPath"
 	// InvalidRegex: the proxy's PCRE does not accept the path as a regular expression.

@@ -222,7 +222,7 @@ func (m *migration) alsoAffectsIngressNginx(p problem.Problem) bool {
 	switch p.Reason {
 	case problem.PathConflict, problem.NoRules:
 		return true
-	case problem.UnknownAnnotation, problem.UnusedAnnotation, problem.TLSHostUnused, problem.UnusedAddress,
+	case problem.UnknownAnnotation, problem.UnusedAnnotation, problem.TLSHostUnused, problem.UnusedAddress, problem.MissingGroup,
 		problem.CertificateMismatch, problem.CertificateExpired, problem.CertificateNotYetValid, problem.IntermediateMissing, problem.LiteralPath:
 		// These warnings describe the same behaviour in both products. A warning about the annotation ssl-passthrough is an exception, and always
 		// needs a review.

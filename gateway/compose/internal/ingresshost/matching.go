@@ -2,6 +2,7 @@ package ingresshost
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -56,6 +57,7 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	for i := range candidates {
 		if candidates[i].Path.Regex {
 			ingressesWithRegexes.add(candidates[i].Entry)
+			ib.warnOfMissingGroup(&candidates[i])
 		}
 	}
 	if !ingressesWithRegexes.isEnabled() {
@@ -90,6 +92,21 @@ func (ib *ingressBuild) warnOfLiteralPaths(candidates []candidate) {
 		c := &candidates[i]
 		if why := c.Path.WhyLiteral(`a regular expression with the annotation use-regex: "true"`); why != "" {
 			ib.Problems = append(ib.Problems, c.Version.Warning(c.Version.Object.PathFields(c.Path.Position).Match, problem.LiteralPath, why))
+		}
+	}
+}
+
+// warnOfMissingGroup takes each parenthesis for a group, and so never warns wrongly.
+func (ib *ingressBuild) warnOfMissingGroup(c *candidate) {
+	if c.Path.Filters == nil || c.Path.IsFallback() {
+		return
+	}
+	for _, part := range c.Path.Filters.Rewrite.Parts {
+		if part.Group > strings.Count(c.Path.Value, "(") {
+			ib.Problems = append(ib.Problems, c.Version.Warning(c.Version.Object.PathFields(c.Path.Position).Match, problem.MissingGroup,
+				fmt.Sprintf("$%d of rewrite-target is always empty, because the path has no such group; "+
+					"to strip a prefix, write the path as /prefix(/|$)(.*) with pathType ImplementationSpecific, and the target as /$2", part.Group)))
+			return
 		}
 	}
 }
