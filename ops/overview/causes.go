@@ -37,6 +37,9 @@ func Causes(status admin.Status, conditions health.List) []Attention {
 		if at := indexOfCause(c, conditions, status.Counts); at >= 0 && at != i {
 			cause = &items[at]
 		}
+		if at := slices.IndexFunc(status.Problems, func(p admin.Problem) bool { return explainsMissingEndpoints(p, c) }); at >= 0 {
+			cause = &problems[at]
+		}
 		if cause != nil {
 			isEffect[i] = true
 			cause.Effects = append(cause.Effects, describeEffect(c))
@@ -52,9 +55,31 @@ func Causes(status admin.Status, conditions health.List) []Attention {
 			others = append(others, items[i])
 		}
 	}
-	others = slices.Concat(others, expiringCertificates(status), problems)
+	others = slices.Concat(others, expiringCertificates(status), foldUsersOfSecrets(status.Problems, problems))
 	slices.SortStableFunc(others, criticalFirst)
 	return append(degrading, others...)
+}
+
+func explainsMissingEndpoints(p admin.Problem, c health.Condition) bool {
+	return c.FailureReason == string(failure.NoEndpoints) && p.Field == "spec.externalName" && !p.Warning &&
+		strings.Contains(c.Remedy+"/", " "+p.Namespace+"/"+p.Name+"/")
+}
+
+// foldUsersOfSecrets turns the warnings of the objects that use an invalid Secret into effects of its own problem. items[i] is problems[i].
+func foldUsersOfSecrets(problems []admin.Problem, items []Attention) []Attention {
+	secrets := map[string]*Attention{}
+	for i, p := range problems {
+		if p.Kind == "Secret" && !p.Warning {
+			secrets["Secret "+p.Namespace+"/"+p.Name] = &items[i]
+		}
+	}
+	for i, p := range problems {
+		if subject, _, _ := strings.Cut(p.Message, " cannot be used: "); p.Warning && secrets[subject] != nil {
+			secrets[subject].Effects = append(secrets[subject].Effects, admin.OneLine(p.Object()+" cannot use it"))
+			items[i] = Attention{}
+		}
+	}
+	return slices.DeleteFunc(items, func(item Attention) bool { return item.Sentence == "" })
 }
 
 // criticalFirst relies on "critical" sorting before "warning".

@@ -47,6 +47,9 @@ func (t Table) worstCause(hit Hit, problems []admin.Problem) (string, health.Sev
 		if route.Unavailable != "" {
 			reason = failure.RouteClosed
 		} else if t.unavailableReason(route) != "" {
+			if at := slices.IndexFunc(problems, func(p admin.Problem) bool { return p.Field == "spec.externalName" && !p.Warning }); at >= 0 {
+				return problems[at].Reason, problems[at].Severity()
+			}
 			reason = failure.NoEndpoints
 		}
 		if reason != "" {
