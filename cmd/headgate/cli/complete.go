@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"net"
 	"slices"
 	"strings"
 
@@ -52,6 +53,8 @@ func limitFileCompletion(cmd *cobra.Command) {
 		_, isRegistered := cmd.GetFlagCompletionFunc(f.Name)
 		switch {
 		case isRegistered || slices.Contains([]string{"file", "folder", "path"}, placeholder):
+		case f.Name == "interface":
+			registerCompletion(cmd, f.Name, completeInterface)
 		case f.Name == "set":
 			registerCompletion(cmd, f.Name, completeSetting)
 		default:
@@ -84,4 +87,23 @@ func choicesOf(name string) []string {
 
 func completeContexts(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 	return withPrefix(clustersetup.ContextNames(cmd.Flag("kubeconfig").Value.String()), typed), cobra.ShellCompDirectiveNoFileComp
+}
+
+func completeInterface(*cobra.Command, []string, string) (names []string, _ cobra.ShellCompDirective) {
+	interfaces, _ := net.Interfaces() // A shell could not show the error.
+	for _, found := range interfaces {
+		if found.Flags&net.FlagLoopback == 0 {
+			names = append(names, found.Name)
+		}
+	}
+	return names, cobra.ShellCompDirectiveNoFileComp
+}
+
+// addCompletionCommand must follow SetOut, because cobra's command keeps the writer that it finds.
+func addCompletionCommand(root *cobra.Command) {
+	root.InitDefaultCompletionCmd()
+	if completion := findCommand(root, "completion"); completion != nil {
+		completion.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() } // Only a runnable command checks its arguments.
+		suggestSubcommands(completion)
+	}
 }

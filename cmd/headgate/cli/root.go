@@ -55,6 +55,7 @@ func NeedSubcommand(cmd *cobra.Command, _ []string) error {
 func Execute(ctx context.Context, root *cobra.Command, args []string, out, errOut io.Writer) int {
 	root.SetArgs(args)
 	root.SetOut(out)
+	addCompletionCommand(root)
 	root.SetErr(errOut)
 	err := root.ExecuteContext(ctx)
 	if err == nil {

@@ -3,6 +3,7 @@ package host
 import (
 	"fmt"
 	"io"
+	"net/url"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -42,7 +43,8 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			list.Items = slices.DeleteFunc(list.Items, func(r routes.Route) bool { return !r.MatchesHost(args[0]) })
+			hostname := hostnameOf(args[0])
+			list.Items = slices.DeleteFunc(list.Items, func(r routes.Route) bool { return !r.MatchesHost(hostname) })
 			list.Total = len(list.Items)
 			if list.Total == 0 {
 				return cli.Failed(fmt.Errorf("no route serves the hostname %q; 'headgate status' names the objects that are not served", args[0]))
@@ -50,4 +52,14 @@ Exit codes:
 			return cli.PrintAs(cmd.OutOrStdout(), output, list, func(w io.Writer) error { return text.RoutesWithProblems(w, list.Items) })
 		},
 	}, &output)
+}
+
+// hostnameOf also accepts a URL, and HOST:PORT as the table prints it.
+func hostnameOf(argument string) string {
+	for _, text := range []string{argument, "//" + argument} {
+		if u, err := url.Parse(text); err == nil && u.Host != "" {
+			return u.Hostname()
+		}
+	}
+	return argument
 }
