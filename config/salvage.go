@@ -6,18 +6,23 @@ import (
 )
 
 // Salvage reads what it can from a file that may have mistakes, without validating it. keys lists the keys that the file sets, under their
-// current names. It fails only if the file as a whole cannot be read.
-func Salvage(file string) (c Config, keys []string, err error) {
+// current names, and invalid those whose lines cannot be used. It fails only if the file as a whole cannot be read.
+func Salvage(file string) (c Config, keys, invalid []string, err error) {
 	l := &loader{file: file, lines: map[string]int{}}
 	text, err := l.read()
 	if err != nil {
-		return c, nil, err
+		return c, nil, nil, err
 	}
-	if errs := l.checkFile(text); l.isUnreadable(errs) {
-		return c, nil, joinFieldErrors(errs)
+	errs := l.checkFile(text)
+	if l.isUnreadable(errs) {
+		return c, nil, nil, joinFieldErrors(errs)
 	}
 	c = Default()
-	l.merge(text, &c)
+	for _, mistake := range append(errs, l.merge(text, &c)...) {
+		if mistake.Key != "" && !slices.Contains(invalid, mistake.Key) {
+			invalid = append(invalid, mistake.Key)
+		}
+	}
 	l.moveRenamed(&c)
 	keys = slices.DeleteFunc(keyNames(), func(key string) bool {
 		return l.lines[strings.ToLower(key)] == 0 && l.lines[strings.ToLower(FormerName(key))] == 0
@@ -25,5 +30,5 @@ func Salvage(file string) (c Config, keys []string, err error) {
 	for _, key := range keys {
 		c.MarkExplicit(key)
 	}
-	return c, keys, nil
+	return c, keys, invalid, nil
 }

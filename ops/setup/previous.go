@@ -21,6 +21,7 @@ import (
 type Previous struct {
 	config      config.Config
 	keys        []string // those that the file sets
+	invalidKeys []string
 	unreadable  bool
 	leavesGroup bool
 }
@@ -35,11 +36,11 @@ func ReadPrevious(path string) (Previous, error) {
 	} else if err != nil {
 		return Previous{}, err
 	}
-	c, keys, err := config.Salvage(path)
+	c, keys, invalid, err := config.Salvage(path)
 	if err != nil && addressKeyPattern.Match(text) {
 		return Previous{}, fmt.Errorf("%w\ncorrect the file to keep its control plane's VIP and address pools, or delete it to drop them", err)
 	}
-	return Previous{config: c, keys: keys, unreadable: err != nil}, nil
+	return Previous{config: c, keys: keys, invalidKeys: invalid, unreadable: err != nil}, nil
 }
 
 // ForInit decides whether the host leaves its group. init keeps the secret, so only another name does that. group is "" without --group.
@@ -107,6 +108,9 @@ func (p Previous) Describe(next config.Config) (lines []string) {
 	}
 	if p.leavesGroup && p.config.UsesVIPs() {
 		lines = append(lines, fmt.Sprintf("this host moves to another group, and keeps no address of its old group %s", p.config.Gossip.Cluster))
+	}
+	for _, key := range p.invalidKeys {
+		lines = append(lines, fmt.Sprintf("dropped the invalid setting %q", key))
 	}
 	changes := p.config.Changes(next)
 	for _, key := range p.keys {
