@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/gateway/compose"
 	"headgate/gateway/failure"
 	"headgate/gateway/snapshot"
 	"headgate/internal/health"
@@ -20,6 +21,7 @@ import (
 const (
 	trafficEventInterval = 4 * time.Second
 	maxIgnoredObjects    = 5
+	maxUnservedLines     = 10
 )
 
 // writeTrafficEvents periodically creates Kubernetes Events that tell the owners of routes why their requests fail.
@@ -41,11 +43,7 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 			failingPods := symptoms.FailingPodEvents(queryCtx, rp.telemetry.plane.control, loopStatus.Result, loopStatus.Objects)
 			cancel()
 			rp.inputs.source.reportTraffic(ctx, failingPods)
-			unclaimed := map[snapshot.Key]string{}
-			for _, service := range rp.unclaimedServices() {
-				unclaimed[snapshot.Key{Namespace: service.Namespace, Name: service.Name}] = service.Reason
-			}
-			rp.inputs.source.reportTraffic(ctx, symptoms.UnservedEvents(time.Now(), loopStatus.Result, loopStatus.Objects, unclaimed))
+			rp.inputs.source.reportTraffic(ctx, rp.unserved(loopStatus.Result, loopStatus.Objects).Events(time.Now()))
 		}
 	}
 }
@@ -79,7 +77,7 @@ func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.C
 		s.FailedRequests = local[:min(len(local), maxFailingRoutes)]
 	}
 	s.IgnoredIngresses = rp.ignoredIngresses()
-	s.IgnoredServices = rp.ignoredServices()
+	s.Unserved = rp.unservedLines()
 	return s
 }
 
@@ -103,13 +101,22 @@ func (rp *reporter) ignoredIngresses() (lines []string) {
 	return lines
 }
 
-func (rp *reporter) ignoredServices() (lines []string) {
-	all := rp.unclaimedServices()
-	for i, service := range all {
-		if i == maxIgnoredObjects {
-			return append(lines, fmt.Sprintf("and %d more: headgate services", len(all)-i))
-		}
-		lines = append(lines, fmt.Sprintf("Service %s: %s", service.FullName(), service.Reason))
+func (rp *reporter) unserved(built *compose.Result, objects *snapshot.Snapshot) symptoms.Unserved {
+	unclaimed := map[snapshot.Key]string{}
+	for _, service := range rp.unclaimedServices() {
+		unclaimed[snapshot.Key{Namespace: service.Namespace, Name: service.Name}] = service.Reason
+	}
+	return symptoms.Unserved{Built: built, Objects: objects, Unclaimed: unclaimed, Probes: rp.inputs.reachability.ServiceVerdicts}
+}
+
+func (rp *reporter) unservedLines() []string {
+	loopStatus := rp.syncer.loop.Status()
+	if loopStatus.Result == nil || loopStatus.Objects == nil {
+		return nil
+	}
+	lines := rp.unserved(loopStatus.Result, loopStatus.Objects).Lines(&rp.telemetry.traffic)
+	if more := len(lines) - maxUnservedLines; more > 0 {
+		return append(lines[:maxUnservedLines], fmt.Sprintf("and %d more: headgate services", more))
 	}
 	return lines
 }

@@ -40,8 +40,8 @@ type Status struct {
 	FailedRequests []failure.Summary `json:"failedRequests,omitempty"`
 	// IgnoredIngresses describes a few Ingresses that no controller seems to serve, such as those without a class.
 	IgnoredIngresses []string `json:"ignoredIngresses,omitempty"`
-	// IgnoredServices describes a few Services of type LoadBalancer to which no controller gives an address.
-	IgnoredServices []string `json:"ignoredServices,omitempty"`
+	// Unserved describes a few Services, Gateways and routes that are valid, but get no traffic to a pod.
+	Unserved []string `json:"unserved,omitempty"`
 
 	Source   Source   `json:"source"`
 	Revision Revision `json:"revision"`

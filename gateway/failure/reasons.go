@@ -182,7 +182,7 @@ func backendReasons() []Description {
 		{
 			Reason: NoEndpoints, Class: Fault, Statuses: "503", AboutBackend: true,
 			Explanation: "the Service has no ready pod that the gateway can use",
-			Advice:      "Check the selector and targetPort of the Service, and the pods' readiness probes.",
+			Advice:      "Check the workload's replicas, the pods' readiness probes, and the selector and targetPort of the Service.",
 		},
 		{
 			Reason: ConnectionRefused, Class: Fault, Statuses: "502", AboutBackend: true,

@@ -1,10 +1,12 @@
 package services
 
 import (
+	"fmt"
 	"strings"
 
 	"headgate/config"
 	"headgate/gateway/snapshot"
+	"headgate/internal/spelling"
 )
 
 // Unclaimed returns the Services of type LoadBalancer that the configuration keeps headgate from serving, and that no other controller has
@@ -12,7 +14,7 @@ import (
 func Unclaimed(all []*snapshot.Service, c config.LoadBalancer) (list []Service) {
 	for _, s := range all {
 		lb := s.LoadBalancer
-		if lb == nil || len(lb.Status.Addresses) > 0 || lb.Status.HasHostname || lb.Class != "" && lb.Class != c.Class {
+		if lb == nil || len(lb.Status.Addresses) > 0 || lb.Status.HasHostname || isOfOtherController(lb.Class, c.Class) {
 			continue
 		}
 		var causes []string
@@ -24,10 +26,19 @@ func Unclaimed(all []*snapshot.Service, c config.LoadBalancer) (list []Service) 
 			causes = append(causes, "it lacks the loadBalancerClass "+c.Class+"; delete it and create it with that class, "+
 				"or set loadBalancer.withoutClass on each edge host if no other controller assigns addresses")
 		}
+		if lb.Class != "" && lb.Class != c.Class {
+			causes = append(causes, fmt.Sprintf("its loadBalancerClass is %.64q; if that means %s, delete it and create it with that class",
+				lb.Class, c.Class))
+		}
 		if len(causes) > 0 {
 			reason := strings.Join(causes, ". Also, ")
 			list = append(list, Service{Kind: "Service", Namespace: s.Namespace, Name: s.Name, State: Pending, Reason: reason})
 		}
 	}
 	return list
+}
+
+func isOfOtherController(class, own string) bool {
+	const maxTypos = 2
+	return class != "" && !strings.Contains(class, "headgate") && spelling.Distance(class, own) > maxTypos
 }

@@ -41,7 +41,7 @@ func whyNoEndpoints(summary failure.Summary, transport model.Transport, objects 
 	switch pods := inspectPods(objects, service.Key, port.Name); {
 	case !pods.exist:
 		return fmt.Sprintf("the selector of Service %s matches no running pod. "+
-			"Compare it with the pods' labels, and check that the pods have started.", summary.Backend())
+			"Compare it with the pods' labels, and check that the workload has replicas that have started.", summary.Backend())
 	case !pods.anyHasPort && port.TargetName != "": // TargetName is the targetPort, if that is a name
 		return fmt.Sprintf("no pod of Service %s has a container port named %q. Correct targetPort, or give the container's port that name.",
 			summary.Backend(), port.TargetName)

@@ -11,7 +11,9 @@ import (
 	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
+	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/internal/sorted"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -92,13 +94,21 @@ func TestUnservedObjectsGetAnEventOnceTheyHaveSettled(t *testing.T) {
 	built := &compose.Result{Model: &model.Model{Streams: []*model.Stream{
 		{Kind: "Service", Namespace: "shop", Name: "web", Transport: model.UDP, Upstream: "shop/web/53#udp4"},
 		{Kind: "Service", Namespace: "blog", Name: "web", Transport: model.UDP, Upstream: "shop/web/53#udp4"},
+		{Kind: "Service", Namespace: "shop", Name: "web", Transport: model.TCP, Upstream: "shop/web/80#tcp4"},
 	}}}
+	built.Model.Upstreams = sorted.Of(&model.Upstream{ID: "shop/web/80#tcp4", Peers: []model.Peer{{}}})
 	unclaimed := map[snapshot.Key]string{metaIn("blog").Key: "there is no address pool"}
-	if events := UnservedEvents(typo.Created, built, objects, unclaimed); len(events) > 0 {
+	unserved := Unserved{Built: built, Objects: objects, Unclaimed: unclaimed, Probes: func() []reach.ServiceVerdict {
+		return []reach.ServiceVerdict{{Upstream: "shop/web/80#tcp4", State: reach.ServiceRefusing}}
+	}}
+	if lines := unserved.Lines(unroutedShop{}); len(lines) != 4 {
+		t.Errorf("the status has %q", lines)
+	}
+	if events := unserved.Events(typo.Created); len(events) > 0 {
 		t.Errorf("new objects get %+v", events)
 	}
-	events := UnservedEvents(typo.Created.Add(time.Minute), built, objects, unclaimed)
-	want := []string{"no address pool", `no GatewayClass "wbe"`, "the selector of Service shop/web"}
+	events := unserved.Events(typo.Created.Add(time.Minute))
+	want := []string{"no address pool", `no GatewayClass "wbe"`, "the selector of Service shop/web", "Set targetPort"}
 	for i, text := range want {
 		if len(events) != len(want) || !strings.Contains(events[i].Message, text) {
 			t.Fatalf("got %+v, want %q", events, want)

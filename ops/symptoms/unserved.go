@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/failure"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 	"headgate/sync/status/kubestatus"
 )
@@ -18,41 +19,83 @@ import (
 // settlingTime lets the rest of a deployment arrive, and another controller claim a new object.
 const settlingTime = 20 * time.Second
 
-// UnservedEvents reports the faults that cause no failed HTTP request: Gateways without a class, Services without an address, and TCP or
-// UDP ports without endpoints. unclaimed has the reason for each such Service.
-func UnservedEvents(
-	now time.Time, built *compose.Result, objects *snapshot.Snapshot, unclaimed map[snapshot.Key]string,
-) (events []kubestatus.TrafficEvent) {
-	if len(built.Shadowed) > 0 { // Another controller still writes the Events.
+// Unserved finds the faults that are neither a problem nor a failing route: routes without a Gateway, Gateways without a class, Services
+// without an address, and TCP or UDP ports that no pod serves.
+type Unserved struct {
+	Built   *compose.Result
+	Objects *snapshot.Snapshot
+	// Unclaimed has the reason for each Service without an address.
+	Unclaimed map[snapshot.Key]string
+	Probes    func() []reach.ServiceVerdict
+}
+
+// Lines describes the faults for the status.
+func (u Unserved) Lines(observations Observations) (lines []string) {
+	for _, event := range missingGatewayEvents(observations, u.Objects) {
+		lines = append(lines, fmt.Sprintf("%s %s/%s: %s", event.Object.Kind, event.Object.Namespace, event.Object.Name, event.Message))
+	}
+	u.find(func(kind string, key snapshot.Key, message string) {
+		if message != "" {
+			lines = append(lines, fmt.Sprintf("%s %s: %s", kind, key, message))
+		}
+	})
+	slices.Sort(lines)
+	return slices.Compact(lines)
+}
+
+// Events leaves out new objects, and the routes without a Gateway, which are reported with the failed requests.
+func (u Unserved) Events(now time.Time) (events []kubestatus.TrafficEvent) {
+	if len(u.Built.Shadowed) > 0 { // Another controller still writes the Events.
 		return nil
 	}
-	add := func(kindName string, key snapshot.Key, message string) {
+	u.find(func(kindName string, key snapshot.Key, message string) {
 		kind, known := snapshot.KindNamed(kindName)
 		if !known || message == "" {
 			return
 		}
-		if found := kind.Find(objects, key); found != nil && found.Metadata().UID != "" && now.Sub(found.Metadata().Created) > settlingTime {
+		if found := kind.Find(u.Objects, key); found != nil && found.Metadata().UID != "" && now.Sub(found.Metadata().Created) > settlingTime {
 			events = append(events, kubestatus.TrafficEvent{
 				Object: problem.ObjectOf(kindName, found.Metadata()), Reason: "NotServed", Cause: message, Message: message, LowPriority: true,
 			})
 		}
+	})
+	return events
+}
+
+// find passes an empty message for an object in which it finds no fault.
+func (u Unserved) find(add func(kind string, key snapshot.Key, message string)) {
+	for key, reason := range u.Unclaimed {
+		add("Service", key, "headgate gives it no address, because "+reason+".")
 	}
-	for key, reason := range unclaimed {
-		add("Service", key, "headgate gives the Service no address, because "+reason+".")
+	for _, gateway := range u.Objects.Gateways {
+		add("Gateway", gateway.Key, describeMissingClass(gateway, u.Objects.GatewayClasses))
 	}
-	for _, gateway := range objects.Gateways {
-		add("Gateway", gateway.Key, describeMissingClass(gateway, objects.GatewayClasses))
+	streams := slices.Concat(u.Built.Model.Streams, u.Built.StreamsWithoutEndpoints)
+	if len(streams) == 0 {
+		return
+	}
+	refusing := map[model.UpstreamID]bool{}
+	for _, verdict := range u.Probes() {
+		if verdict.State == reach.ServiceRefusing {
+			refusing[verdict.Upstream] = true
+		}
 	}
 	diagnoses := 0
-	for _, stream := range slices.Concat(built.Model.Streams, built.StreamsWithoutEndpoints) {
-		for _, backend := range append([]model.StreamBackend{{Upstream: stream.Upstream}}, stream.Backends...) {
-			if backend.Upstream != "" && len(built.Model.UpstreamNamed(backend.Upstream).PeersInUse()) == 0 && diagnoses < maxDetailedEvents {
+	for _, stream := range streams {
+		owner := snapshot.Key{Namespace: stream.Namespace, Name: stream.Name}
+		for _, backend := range stream.AllBackends() {
+			service := serviceOf(string(backend.Upstream))
+			switch peers := u.Built.Model.UpstreamNamed(backend.Upstream).PeersInUse(); {
+			case !strings.HasPrefix(service, stream.Namespace+"/"): // An Event reveals nothing about another namespace.
+			case len(peers) == 0 && diagnoses < maxDetailedEvents:
 				diagnoses++
-				add(stream.Kind, snapshot.Key{Namespace: stream.Namespace, Name: stream.Name}, describeEmptyPort(stream, backend.Upstream, objects))
+				add(stream.Kind, owner, describeEmptyPort(stream, backend.Upstream, u.Objects))
+			case len(peers) > 0 && refusing[backend.Upstream] && stream.Transport == model.TCP:
+				add(stream.Kind, owner, fmt.Sprintf("The endpoints of Service %s refuse connections on port %d. "+
+					"Set targetPort to the port of the application, which must not listen only on localhost.", service, peers[0].Address.Port()))
 			}
 		}
 	}
-	return events
 }
 
 // describeMissingClass says nothing without any class, because headgate may then lack the permission to read them.

@@ -846,7 +846,7 @@ export interface AdminStatus {
   grade?: GradeAssessment;
   failedRequests?: FailureSummary[];
   ignoredIngresses?: string[];
-  ignoredServices?: string[];
+  unserved?: string[];
   source: AdminSource;
   revision: AdminRevision;
   proxy: AdminProxy;

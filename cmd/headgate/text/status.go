@@ -36,7 +36,10 @@ func (p *statusPage) write(w io.Writer, s admin.Status) error {
 	printFailures(&p.Page, slices.DeleteFunc(slices.Clone(s.FailedRequests), func(f failure.Summary) bool {
 		return !p.verbose && (f.Class == failure.Routine || isListedAsCause(f, conditions, s.Problems))
 	}))
-	for i, line := range slices.Concat(s.IgnoredIngresses, s.IgnoredServices) {
+	for i, line := range s.Unserved {
+		p.AddLine(labelIfFirst(i, "not served"), "%s", line)
+	}
+	for i, line := range s.IgnoredIngresses {
 		p.AddLine(labelIfFirst(i, "ignored"), "%s", line)
 	}
 	if s.Grade.Grade != "" && (p.verbose || s.Grade.Grade.Level() > 0) { // Daemons of older releases report no grade.
