@@ -145,10 +145,10 @@ func (l *lab) checkGroupTrafficStats() {
 	// Run commands on host c. The table maps the arguments to a part of the expected output. There is no host z, so the error for that name
 	// must list the valid ones.
 	for args, want := range map[string]string{
-		"status":       "unknown-host: ", // c must report the requests for the unknown hostname, although only a and b have seen them
-		"top":          "GROUP",
-		"top --host b": "req/s, ",
-		"top --host z": `"z"; write one of [c a b]`,
+		"status --verbose": "unknown-host: ", // only a and b have seen these requests
+		"top":              "GROUP",
+		"top --host b":     "req/s, ",
+		"top --host z":     `"z"; write one of [c a b]`,
 	} {
 		product.AwaitText(l.t, want, func() string { return c.Output(strings.Fields(args)...) })
 	}
