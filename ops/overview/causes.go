@@ -193,7 +193,11 @@ func howToFix(p admin.Problem, status admin.Status) string {
 		return health.RunDoctor
 	}
 	command := "kubectl edit "
-	if p.Field == "" { // The fix may lie outside the object, as with a NetworkPolicy that blocks a Service.
+	// The fix may lie outside the object, such as in a NetworkPolicy, a ReferenceGrant or a Secret.
+	elsewhere := []problem.Reason{
+		"RefNotPermitted", "NotAllowedByListeners", problem.InvalidUsers, problem.InvalidSecret, problem.CertificateNotIssued,
+	}
+	if p.Field == "" || slices.Contains(elsewhere, problem.Reason(p.Reason)) {
 		command = "kubectl describe "
 	}
 	command += shell.Quote(strings.ToLower(p.Kind) + "/" + p.Name)

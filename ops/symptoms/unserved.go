@@ -91,7 +91,7 @@ func (u Unserved) find(add func(kind string, key snapshot.Key, message string)) 
 				diagnoses++
 				add(stream.Kind, owner, describeEmptyPort(stream, backend.Upstream, u.Objects))
 			case len(peers) > 0 && refusing[backend.Upstream] && stream.Transport == model.TCP:
-				add(stream.Kind, owner, fmt.Sprintf("The endpoints of Service %s refuse connections on port %d. "+
+				add(stream.Kind, owner, fmt.Sprintf("An endpoint of Service %s refuses connections on port %d. "+
 					"Set targetPort to the port of the application, which must not listen only on localhost.", service, peers[0].Address.Port()))
 			}
 		}

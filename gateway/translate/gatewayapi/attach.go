@@ -222,7 +222,7 @@ func (r *route) matchListeners(b *binding, p *parent, routeHostnames []model.Hos
 			" does not admit routes of namespace %s; have it added to allowedRoutes.namespaces of the listener", r.meta.Namespace)
 	case anySectionMatches:
 		return fail(gatewayv1.RouteReasonNotAllowedByListeners,
-			" does not admit the kind %s there; name a listener that has it in supportedKinds", r.kind)
+			" does not admit the kind %s there; name a listener whose protocol fits, and add the kind to its allowedRoutes.kinds", r.kind)
 	case len(p.listeners) == 0: // For example, a ListenerSet that its Gateway does not allow has no listeners.
 		return fail(gatewayv1.RouteReasonNoMatchingParent, " is not accepted; see its status")
 	}

@@ -106,6 +106,13 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 		}
 		return nil
 	})
+
+	// A reset is what a wrong targetPort gives.
+	for _, p := range blockedPods {
+		p.Shell("nft 'add chain inet fault closed { type filter hook input priority 0; }'")
+		p.Shell("nft add rule inet fault closed tcp dport 8080 reject with tcp reset")
+	}
+	awaitOutput(t, lab, edge, "status", "default/shop refuses connections on port 8080", "targetPort")
 }
 
 // exposePods applies a Service of type LoadBalancer that selects only these pods, and an Ingress for the host of the same name.
