@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-02T03:54:30Z"
+date: "2027-01-02T04:59:55Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.7.0
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: headgate
   project: headgate
   url: https://headgate.example.invalid/
-  version: 72bac500f
+  version: c530066a3
 kind: ConformanceReport
 mode: default
 profiles:
