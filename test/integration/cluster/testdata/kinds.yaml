@@ -227,3 +227,6 @@ spec: {targetRefs: [{group: "", kind: Service, name: sample}], validation: {host
 ---
 {apiVersion: gateway.nginx.org/v1alpha1, kind: SnippetsFilter, metadata: {namespace: default, name: sample},
   spec: {snippets: []}}
+---
+{apiVersion: gateway.networking.x-k8s.io/v1alpha1, kind: XTelemetryPolicy, metadata: {namespace: default, name: sample},
+  spec: {targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: sample}], tracing: {mode: Disabled}}}
