@@ -66,16 +66,17 @@ func explainsMissingEndpoints(p admin.Problem, c health.Condition) bool {
 }
 
 // foldUsersOfSecrets turns the warnings of the objects that use an invalid Secret into effects of its own problem. items[i] is problems[i].
+// It compares only namespaces, because no field names the Secret, and so keeps the whole sentence of each warning.
 func foldUsersOfSecrets(problems []admin.Problem, items []Attention) []Attention {
-	secrets := map[string]*Attention{}
+	secrets := map[string][]*Attention{}
 	for i, p := range problems {
-		if p.Kind == "Secret" && !p.Warning {
-			secrets["Secret "+p.Namespace+"/"+p.Name] = &items[i]
+		if p.Kind == "Secret" && p.Reason == string(problem.InvalidCertificate) && !p.Warning {
+			secrets[p.Namespace] = append(secrets[p.Namespace], &items[i])
 		}
 	}
 	for i, p := range problems {
-		if subject, _, _ := strings.Cut(p.Message, " cannot be used: "); p.Warning && secrets[subject] != nil {
-			secrets[subject].Effects = append(secrets[subject].Effects, admin.OneLine(p.Object()+" cannot use it"))
+		if suspects := secrets[p.Namespace]; len(suspects) == 1 && p.Warning && p.Reason == string(problem.InvalidCertificate) {
+			suspects[0].Effects = append(suspects[0].Effects, items[i].Sentence)
 			items[i] = Attention{}
 		}
 	}
