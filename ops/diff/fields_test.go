@@ -60,7 +60,7 @@ func unpushedFields() map[string]string {
 		`.*\.Retry\.NonIdempotent`:      "part of the profile",
 		`.*\.Regex`:                     "follows from the types of the paths",
 		`.*\.(Vague|Invalid|Yields)`:    "pushed only for Gateway API hosts, and fullModel has only an Ingress host",
-		`.*\.Match\.Tier`:               "pushed only for Gateway API hosts, and fullModel has only an Ingress host",
+		`.*\.Tier`:                      "pushed only for Gateway API hosts, and fullModel has only an Ingress host",
 		`.*\.Variant\..*`:               "pushed only for Gateway API hosts, and fullModel has only an Ingress host",
 		`.*\.Under`:                     "only matters for a regex that competes with other paths",
 		`.*\.Literal`:                   "unused if the rewrite part is a capture group",
