@@ -15,7 +15,11 @@ flock 9
 # Debian unstable changes every day, so it is always downloaded again.
 if [ ! -d "$tree" ] || [ "$suite" = unstable ]; then
   rm -rf --one-file-system "$tree" "$tree.new"
-  unshare --mount mmdebstrap --quiet --variant=extract --include=nginx,libnginx-mod-http-lua,lua-cjson "$suite" "$tree.new" >&2
+  # mmdebstrap ignores this machine's apt configuration, which may allow for a mirror whose index is older than a week.
+  check_age=true
+  eval "$(apt-config shell check_age Acquire::Check-Valid-Until/b)"
+  unshare --mount mmdebstrap --quiet --variant=extract --aptopt="Acquire::Check-Valid-Until \"$check_age\"" \
+    --include=nginx,libnginx-mod-http-lua,lua-cjson "$suite" "$tree.new" >&2
   # The binary must use the C library and the OpenSSL of its own release. A wrapper script would not do, because nginx executes
   # itself during an upgrade. Unlike RUNPATH, RPATH also applies to the modules that nginx loads.
   loader=$tree/$(cd "$tree.new" && echo usr/lib/*/ld-linux*)
