@@ -35,7 +35,7 @@ func (s Status) describeOccupant(mac string) string {
 		return fmt.Sprintf("the machine with hardware address %s answers for it: remove the address there", mac)
 	}
 	if host := s.EdgeHostAt(mac); host != "" {
-		return fmt.Sprintf("the edge host %q (hardware address %s) answers for it, but is not a member: leave the address there, "+
+		return fmt.Sprintf("the edge host %q (hardware address %s) answers for it, but is not in the group: leave the address there, "+
 			"and see 'headgate doctor'", host, mac)
 	}
 	return fmt.Sprintf(

@@ -100,13 +100,13 @@ func pushModel(ctx context.Context, control *luapush.Client, m *model.Model) err
 
 func (s *trialSite) visit(ctx context.Context, explain func(error) error) error {
 	if err := fetchStub(ctx, "http://"+s.http.String(), "trial.invalid", &http.Transport{}); err != nil {
-		return fmt.Errorf("%w (in an HTTP request to a test backend)", explain(err))
+		return fmt.Errorf("%w (in an HTTP request to a test server)", explain(err))
 	}
 	url := "https://" + s.https.String()
 	if len(s.handshakes) == 0 {
 		transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
 		if err := fetchStub(ctx, url, "trial.invalid", transport); err != nil {
-			return fmt.Errorf("%w (in an HTTPS request to a test backend)", explain(err))
+			return fmt.Errorf("%w (in an HTTPS request to a test server)", explain(err))
 		}
 	}
 	for i, h := range s.handshakes {
@@ -134,7 +134,7 @@ func fetchStub(ctx context.Context, url, host string, transport *http.Transport)
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, int64(len(stubResponse))+1))
 	if err == nil && (response.StatusCode != http.StatusOK || string(body) != stubResponse) {
-		err = fmt.Errorf("nginx responds with status %d instead of the backend's response", response.StatusCode)
+		err = fmt.Errorf("nginx responds with status %d instead of the server's response", response.StatusCode)
 	}
 	return err
 }

@@ -108,7 +108,7 @@ func clientKeys() []Key {
 		mapKey("enable-real-ip", "headers.realIP", toBool),
 		mapKey("forwarded-for-header", "headers.forwardedFor", verbatim),
 		mapKey("compute-full-forwarded-for", "headers.fullForwardedFor", toBool).
-			withNote("Only the list of a trusted proxy is continued, and only for backends."),
+			withNote("Only the list of a trusted proxy is continued, and only for pods."),
 	), testedBy("TestConfigMapCompression",
 		mapKey("use-gzip", "gzip.enabled", toBool),
 		mapKey("gzip-level", "gzip.level", verbatim),
@@ -267,7 +267,7 @@ func ignoredKeys() []Key {
 		},
 		{"bind-address bind-address-ipv4 bind-address-ipv6 disable-ipv6", "addresses belong to each edge host; set listeners in headgate.yaml"},
 		{"disable-ipv6-dns", "the daemon resolves names, not nginx"},
-		{"default-type", "the proxy serves no files, and leaves the Content-Type of backends alone"},
+		{"default-type", "the proxy serves no files, and leaves the Content-Type of pods alone"},
 		{"enable-aio-write enable-multi-accept reuse-port", "headgate chooses how workers accept connections and write files"},
 		{"enable-serial-reloads worker-shutdown-timeout", "headgate paces reloads and retires old workers itself"},
 		{"max-worker-open-files", "the limit follows from max-worker-connections"},

@@ -20,7 +20,7 @@ const (
 // Delegation is an entry of an EdgePolicy's spec.delegate. It lets teams share a hostname by saying which namespaces may serve which
 // paths. After parsing, the keys of Paths have no trailing slash, so the root is "".
 type Delegation struct {
-	Host  string              `json:"host" required:"true" doc:"A host name, or a wildcard such as *.example.com for all names below it. The most specific entry counts."`
+	Host  string              `json:"host" required:"true" doc:"A hostname, or a wildcard such as *.example.com for all names below it. The most specific entry counts."`
 	Paths map[string][]string `json:"paths" required:"true" doc:"Maps each path prefix to the namespaces that may serve it, such as /blog: [blog, team-*]. The longest matching prefix applies. The policy's own namespace may serve all paths, and is the only one that may serve paths that match no prefix."`
 }
 

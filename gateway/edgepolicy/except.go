@@ -23,7 +23,7 @@ const (
 
 // Exception is an entry of an EdgePolicy's spec.except. A request that matches all of its fields skips the policy's access checks.
 type Exception struct {
-	Host    string   `json:"host" doc:"A host name, or a wildcard such as *.example.com for all names below it."`
+	Host    string   `json:"host" doc:"A hostname, or a wildcard such as *.example.com for all names below it."`
 	Path    string   `json:"path" doc:"A path and all below it. /health covers /health/live, but not /healthy."`
 	Methods []string `json:"methods" doc:"Methods such as GET."`
 	Clients []string `json:"clients" syntax:"network" doc:"Client IPs and networks, such as 10.0.0.0/8. Use it to let an office or a VPN in without a login."`

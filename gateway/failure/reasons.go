@@ -47,7 +47,7 @@ func routingReasons() []Description {
 		},
 		{
 			Reason: "loop-detected", Class: Fault, Statuses: "500, 508",
-			Explanation: "the backend or a rewrite leads back to the same route",
+			Explanation: "the Service or a rewrite leads back to the same route",
 			Advice:      "Check externalName of the Service, and the rewrite rules.",
 		},
 		{
@@ -72,7 +72,7 @@ func clientReasons() []Description {
 		},
 		{
 			Reason: "ambiguous-url", Class: Routine, Statuses: "400",
-			Explanation: "a backend could read the URL as one with other access rules",
+			Explanation: "a pod could read the URL as one with other access rules",
 			Advice:      "Have the client send the URL in its plain form, or give both paths the same access control.",
 		},
 		{

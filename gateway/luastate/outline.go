@@ -81,7 +81,7 @@ func (r *route) outline(m model.Match) *model.Route {
 	s := r.unwrap()
 	outline := &model.Route{Match: m, Clients: model.IPAllowListID(s.AllowList), Source: r.Source.toModel()}
 	if s.Unavailable {
-		outline.Unavailable = "it was unavailable in the last known good state"
+		outline.Unavailable = "it was unavailable in the last good version"
 	}
 	for _, id := range s.Backends {
 		outline.Backends = append(outline.Backends, model.Backend{Upstream: model.UpstreamID(id), Weight: 1})

@@ -63,7 +63,7 @@ type loginHostNames []model.HostName
 
 func (names loginHostNames) Describe() (settings filter.Settings) {
 	for _, name := range names {
-		settings = settings.Add("login cookies on "+cmp.Or(string(name), "all hosts"), "withheld from backends")
+		settings = settings.Add("login cookies on "+cmp.Or(string(name), "all hostnames"), "withheld from pods")
 	}
 	return settings
 }

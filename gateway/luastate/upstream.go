@@ -66,7 +66,7 @@ type stickyCookie struct {
 	ConditionalNone bool           `json:"conditionalNone,omitzero" setting:"session-cookie-conditional-samesite-none" default:"false"`
 	Secure          *bool          `json:"secure,omitzero" setting:"session-cookie-secure"`
 	Mark            string         `json:"mark,omitzero" show:"plain" setting:"mark of the canary in the cookie"`
-	Port            string         `json:"port,omitzero" show:"plain" setting:"port of the backend in cookies of ingress-nginx"`
+	Port            string         `json:"port,omitzero" show:"plain" setting:"Service port in cookies of ingress-nginx"`
 	ChangeOnFailure bool           `json:"changeOnFailure,omitzero" setting:"session-cookie-change-on-failure" default:"false"`
 }
 

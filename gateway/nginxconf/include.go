@@ -101,7 +101,7 @@ var directiveRules = sync.OnceValue(func() []directiveRule { //nolint:gochecknog
 		deny(`error_log`, "it would replace headgate's own; move it to the folder http", server, location),
 		deny(`error_page|recursive_error_pages`, "it would hold only for some routes; use the block pages of an EdgePolicy",
 			http, server, location),
-		deny(`(proxy|grpc|fastcgi)_ignore_headers`, "a backend could send requests past the router with X-Accel-Redirect; remove it",
+		deny(`(proxy|grpc|fastcgi)_ignore_headers`, "a pod could send requests past the router with X-Accel-Redirect; remove it",
 			http, server, location),
 		allow(`(proxy|fastcgi)_cache_path`, http),
 		deny(`(proxy|fastcgi)_(cache|no_cache|store)(_.*)?`,

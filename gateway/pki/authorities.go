@@ -13,7 +13,7 @@ const maxAuthorities = 300
 // It accepts weak keys and signatures, which would be rejected in a server's certificate chain.
 func ParseCABundle(data []byte) ([]byte, error) {
 	return parseCABundle(data, certListRules{
-		maxCount: maxAuthorities, adviceIfTooLong: "only those that the backend's certificates come from",
+		maxCount: maxAuthorities, adviceIfTooLong: "only those that the pod's certificates come from",
 	})
 }
 

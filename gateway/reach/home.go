@@ -77,7 +77,7 @@ func (p *Planner) hijackReason(destination netip.Prefix) string {
 	for ; at < len(p.homeServers) && destination.Contains(p.homeServers[at]); at++ {
 		// If the address is in a pod block of the home cluster, the two clusters merely have overlapping pod networks.
 		if _, isPod := p.home.podCIDRs.find(singleIPPrefix(p.homeServers[at])); !isPod {
-			return fmt.Sprintf("it covers %s, which the primary cluster uses as a backend", p.homeServers[at])
+			return fmt.Sprintf("it covers %s, which the primary cluster uses as an endpoint", p.homeServers[at])
 		}
 	}
 	return ""

@@ -26,7 +26,7 @@ func listKinds() []Kind {
 		List:        listOf(infallible(FromIngress), func(s *Snapshot) *[]*Ingress { return &s.Ingresses }),
 	}, {
 		Name: "Service", Version: "v1", Resource: "services", Namespaced: true,
-		RBACComment: "Ports of the backends.",
+		RBACComment: "Ports of the Services.",
 		List:        listOf(infallible(FromService), func(s *Snapshot) *[]*Service { return &s.Services }),
 	}, {
 		Name: "EndpointSlice", Group: "discovery.k8s.io", Version: "v1", Resource: "endpointslices", Namespaced: true,

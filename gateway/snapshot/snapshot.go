@@ -157,7 +157,7 @@ type Meta struct {
 }
 
 // DraftMessage is the message for access control that fails closed because its object has a Draft.
-const DraftMessage = "its manifest has a mistake, and its last good version may admit somebody who was removed; fix the manifest"
+const DraftMessage = "its manifest has an error, and its last good version may admit somebody who was removed; fix the manifest"
 
 func (m *Meta) OnlyDraft() bool { return m.Draft != nil && m.Draft.Metadata() == m }
 

@@ -290,7 +290,7 @@ var ownBackendURL = lazyregexp.New(`^https?://upstream_balancer([/$].*)?$`)
 func (b block) proxyPass(d directive) (err error) {
 	parts := ownBackendURL.FindStringSubmatch(d.Args[0])
 	errOtherBackend := errors.New(
-		"a snippet cannot choose a backend; write a path of the Ingress for that Service, or for one of type ExternalName")
+		"a snippet cannot choose a Service; write a path of the Ingress for that Service, or for one of type ExternalName")
 	if parts == nil {
 		return errOtherBackend
 	}
@@ -303,7 +303,7 @@ func (b block) proxyPass(d directive) (err error) {
 	b.scope.Target, err = b.parseTemplate(path)
 	if b.scope.Target != "" {
 		b.Rules.Routes = true
-		b.summarize("ask the backend for %s", urlForSummary(path))
+		b.summarize("ask the pod for %s", urlForSummary(path))
 	}
 	return err
 }

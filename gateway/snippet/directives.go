@@ -39,7 +39,7 @@ func requestKinds() []directiveKind {
 			names: "location", usage: "[MODIFIER] PATH { … }", minArgs: 1, maxArgs: 2,
 			levels: inServer | inLocations, translate: block.translateLocation,
 			difference: "Only within the paths of its Ingress, and also where these are regular expressions. " +
-				"One that sets headers or admits clients passes requests to the backend.",
+				"One that sets headers or admits clients passes requests to the pod.",
 		},
 		{
 			names: "set", usage: "$name VALUE", minArgs: 2, maxArgs: 2, levels: inScript, translate: block.set,
@@ -55,7 +55,7 @@ func requestKinds() []directiveKind {
 		{
 			names: "proxy_pass", usage: "http://upstream_balancer", minArgs: 1, maxArgs: 1,
 			levels: inLocations | inIf, translate: block.proxyPass,
-			difference: "Only to upstream_balancer, the backend of the path.",
+			difference: "Only to upstream_balancer, the Service of the path.",
 		},
 		{
 			names: "try_files", usage: "FILES =STATUS", minArgs: 2, maxArgs: maxListItems, levels: inScript, translate: block.tryFiles,
@@ -141,7 +141,7 @@ func responseKinds() []directiveKind {
 			names: "error_page", usage: "STATUSES [=STATUS] TARGET", minArgs: 2, maxArgs: maxListItems,
 			levels: anywhere, translate: block.errorPage,
 			difference: "Statuses from 400. " +
-				"A page of another Ingress must be in the same namespace, with a plain HTTP backend and no access control.",
+				"A page of another Ingress must be in the same namespace, with a plain HTTP Service and no access control.",
 		},
 		{
 			names: "sub_filter", usage: "TEXT REPLACEMENT", minArgs: 2, maxArgs: 2, levels: inBlocks, translate: block.subFilter,
@@ -165,7 +165,7 @@ func responseKinds() []directiveKind {
 		onOffKind("sub_filter_once", "replace only once", func(b block, v model.Toggle) { b.Tuning.ReplaceAll = v == model.ToggleOff }),
 		onOffKind("sub_filter_last_modified", "keep Last-Modified",
 			func(b block, v model.Toggle) { b.Tuning.KeepLastModified = v == model.ToggleOn }),
-		onOffKind("proxy_intercept_errors", "error pages for the backend's errors",
+		onOffKind("proxy_intercept_errors", "error pages for the pod's errors",
 			func(b block, v model.Toggle) { b.InterceptBackendErrors = v }),
 		onOffKind("absolute_redirect", "absolute redirects",
 			func(b block, v model.Toggle) { b.program.RelativeRedirects = v == model.ToggleOff }),
@@ -187,25 +187,25 @@ func settingKinds() []directiveKind {
 		sameAsAnnotation("client_max_body_size", "proxy-body-size", "request body limit"),
 		sameAsAnnotation("client_body_buffer_size", "client-body-buffer-size", "request body buffer"),
 		sameAsAnnotation("proxy_connect_timeout grpc_connect_timeout", "proxy-connect-timeout", "connect time-out"),
-		sameAsAnnotation("proxy_send_timeout grpc_send_timeout", "proxy-send-timeout", "upstream send time-out"),
+		sameAsAnnotation("proxy_send_timeout grpc_send_timeout", "proxy-send-timeout", "send time-out"),
 		sameAsAnnotation("proxy_read_timeout grpc_read_timeout", "proxy-read-timeout", "response time-out"),
 		sameAsAnnotation("proxy_buffering", "proxy-buffering", "response buffering"),
 		sameAsAnnotation("proxy_request_buffering", "proxy-request-buffering", "request buffering"),
 		sameAsAnnotation("proxy_buffer_size grpc_buffer_size", "proxy-buffer-size", "response header buffer"),
 		sameAsAnnotation("proxy_busy_buffers_size", "proxy-busy-buffers-size", "busy response buffers"),
 		sameAsAnnotation("proxy_max_temp_file_size", "proxy-max-temp-file-size", "temporary file limit"),
-		sameAsAnnotation("proxy_http_version", "proxy-http-version", "upstream HTTP version"),
+		sameAsAnnotation("proxy_http_version", "proxy-http-version", "HTTP version for pods"),
 		sameAsAnnotation("proxy_next_upstream grpc_next_upstream", "proxy-next-upstream", "retry conditions"),
 		sameAsAnnotation("proxy_next_upstream_tries grpc_next_upstream_tries", "proxy-next-upstream-tries", "tries"),
 		sameAsAnnotation("proxy_next_upstream_timeout grpc_next_upstream_timeout", "proxy-next-upstream-timeout", "retry time-out"),
 		sameAsAnnotation("proxy_cookie_path", "proxy-cookie-path", "cookie path"),
 		sameAsAnnotation("proxy_cookie_domain", "proxy-cookie-domain", "cookie domain"),
-		sameAsAnnotation("proxy_ssl_name grpc_ssl_name", "proxy-ssl-name", "upstream TLS name"),
-		sameAsAnnotation("proxy_ssl_server_name grpc_ssl_server_name", "proxy-ssl-server-name", "upstream SNI"),
-		sameAsAnnotation("proxy_ssl_verify grpc_ssl_verify", "proxy-ssl-verify", "upstream TLS verification"),
-		sameAsAnnotation("proxy_ssl_verify_depth", "proxy-ssl-verify-depth", "upstream TLS verification depth"),
-		sameAsAnnotation("proxy_ssl_protocols", "proxy-ssl-protocols", "upstream TLS protocols"),
-		sameAsAnnotation("proxy_ssl_ciphers", "proxy-ssl-ciphers", "upstream TLS ciphers"),
+		sameAsAnnotation("proxy_ssl_name grpc_ssl_name", "proxy-ssl-name", "TLS name for pods"),
+		sameAsAnnotation("proxy_ssl_server_name grpc_ssl_server_name", "proxy-ssl-server-name", "SNI for pods"),
+		sameAsAnnotation("proxy_ssl_verify grpc_ssl_verify", "proxy-ssl-verify", "TLS verification for pods"),
+		sameAsAnnotation("proxy_ssl_verify_depth", "proxy-ssl-verify-depth", "TLS verification depth for pods"),
+		sameAsAnnotation("proxy_ssl_protocols", "proxy-ssl-protocols", "TLS protocols for pods"),
+		sameAsAnnotation("proxy_ssl_ciphers", "proxy-ssl-ciphers", "TLS ciphers for pods"),
 	}
 }
 

@@ -232,7 +232,7 @@ func (b block) hideHeader(d directive) error {
 	rule, err := b.headerRule(d.Args[0], "")
 	if err == nil {
 		b.scope.HideHeaders = append(b.scope.HideHeaders, rule.Name)
-		b.summarize("hide the backend's header %s", rule.Name)
+		b.summarize("hide the pod's header %s", rule.Name)
 	}
 	return err
 }

@@ -133,8 +133,8 @@ func (b block) proxyBuffers(d directive) error {
 func (b block) proxyRedirect(d directive) error {
 	switch {
 	case len(d.Args) == 2 && !strings.HasPrefix(d.Args[0], "~"):
-		b.addSetting(d, "proxy-redirect-from", d.Args[0], "rewrite redirects of the backend")
-		b.addSetting(d, "proxy-redirect-to", d.Args[1], "rewrite redirects of the backend")
+		b.addSetting(d, "proxy-redirect-from", d.Args[0], "rewrite redirects of the pod")
+		b.addSetting(d, "proxy-redirect-to", d.Args[1], "rewrite redirects of the pod")
 	case d.Args[0] != "off":
 		return harmlessError("only a prefix can be replaced; write proxy_redirect FROM TO")
 	}

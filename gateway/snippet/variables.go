@@ -109,7 +109,7 @@ func (x *translation) settableName(written string) (string, error) {
 	isReadOnlyBuiltIn := isBuiltIn(name) && !overwritableBuiltIn.MatchString(name)
 	if isTable || isReadOnlyBuiltIn || controlVariables.MatchString(name) {
 		return "", fmt.Errorf(
-			"$%s belongs to the gateway; write another name, proxy_set_header for a header, or a canary Ingress for another backend", name)
+			"$%s belongs to the gateway; write another name, proxy_set_header for a header, or a canary Ingress for another Service", name)
 	}
 	return name, nil
 }

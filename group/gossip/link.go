@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 )
 
-var errNoMember = errors.New("it is not a member of the gossip")
+var errNoMember = errors.New("it is not in the group")
 
 // process identifies one run of the headgate process on another edge host (a member), as its gossip metadata describes it.
 type process struct {

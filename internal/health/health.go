@@ -20,6 +20,14 @@ const (
 	Warning Severity = "warning"
 )
 
+// Label returns the word that people read. JSON keeps "critical", because scripts depend on it.
+func (s Severity) Label() string {
+	if s == Critical {
+		return "error"
+	}
+	return string(s)
+}
+
 // Topic is the part of the system that a condition is about. The dashboard links to the page of that topic.
 type Topic string
 

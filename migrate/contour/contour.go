@@ -148,7 +148,7 @@ func conversionTable() []framework.Row {
 		},
 		{
 			From: "`clientValidation`", To: "`tls.frontend` of a Gateway",
-			Note: "`crlSecret` and `skipClientCertValidation` close. Backends do not get the certificate",
+			Note: "`crlSecret` and `skipClientCertValidation` fail closed. Pods do not get the certificate",
 		},
 		{From: "`tcpproxy`", To: "TLSRoute", Note: "With `passthrough`, or behind a listener that terminates TLS"},
 		{From: "`ipAllowPolicy`, `ipDenyPolicy`", To: "`clients`"},

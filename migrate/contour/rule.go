@@ -131,7 +131,7 @@ func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 			h.Policy(idle, field.Object().Name+"-idle", framework.Map{"proxy": framework.Map{"idleTimeout": finiteTimeout(d)}}))
 	}
 	if idleConnection := field.Get("timeoutPolicy.idleConnection"); idleConnection.Exists() {
-		idleConnection.Note("upstreamKeepAlive.timeout sets that for all backends")
+		idleConnection.Note("upstreamKeepAlive.timeout sets that for all Services")
 	}
 	if policy := field.Get("retryPolicy"); policy.Exists() {
 		convertRetryPolicy(rule, policy)

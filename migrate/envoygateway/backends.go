@@ -127,7 +127,7 @@ func appProtocol(spec framework.Field) string {
 	h2c := slices.Contains(spec.Key("appProtocols").Texts(), "gateway.envoyproxy.io/h2c")
 	if spec.Key("tls").Exists() && spec.Get("tls.insecureSkipVerify").Bool() {
 		if sni := spec.Get("tls.sni"); sni.Exists() || h2c {
-			sni.Differs("a backend that is not verified gets HTTP/1.1, and no server name of your choice")
+			sni.Differs("an endpoint that is not verified gets HTTP/1.1, and no server name of your choice")
 		}
 		return "https"
 	}
@@ -165,7 +165,7 @@ func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snaps
 	if name := cmp.Or(f.Key("sni").Text(), host); name != "" {
 		c.BackendTLS(f, service, port, ca, name)
 	} else {
-		f.FailClosed("headgate verifies a backend by its name; write sni")
+		f.FailClosed("headgate verifies an endpoint by its name; write sni")
 	}
 }
 
@@ -173,7 +173,7 @@ func (c conversion) reportProxyBackendTLS(r *framework.Route, rule *framework.Ru
 	for _, g := range r.Gateways {
 		for _, from := range g.From {
 			if f := from.Get("spec.backendTLS"); f.Exists() {
-				f.Note("it is left out; it concerns only backends with TLS")
+				f.Note("it is left out; it concerns only endpoints with TLS")
 				if c.mayUseBackendTLS(rule) {
 					r.Source.Get("metadata.name").Differs("backendTLS of %s is not converted", f.Object())
 				}

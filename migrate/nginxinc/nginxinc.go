@@ -120,7 +120,7 @@ func conversionTable() []framework.Row {
 		},
 		{
 			From: "Policy: `cors`, `hsts`, `ingressMTLS`, `egressMTLS`", To: "filters, `tls.frontend`, BackendTLSPolicy",
-			Note: "A revocation list fails closed. A client certificate for backends is listed",
+			Note: "A revocation list fails closed. A client certificate for pods is listed",
 		},
 		{
 			From: "Policy: `jwt`, `oidc`, `waf`; `jwt-key`; App Protect", To: "closed",

@@ -227,7 +227,7 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 	sslName := spec.Get("sslName").Text()
 	for _, key := range []string{"verifyDepth", "protocols", "sessionReuse", "ciphers", "serverName"} {
 		if field := spec.Get(key); field.Exists() {
-			field.Note("headgate's own settings for TLS to backends apply")
+			field.Note("headgate's own settings for TLS to pods apply")
 		}
 	}
 	ca.AcceptText() // The CA is not read below if the server is not verified.

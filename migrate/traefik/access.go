@@ -164,7 +164,7 @@ func reportDroppedAuthOptions(config framework.Field) {
 	for _, dropped := range []struct{ key, advice string }{
 		{"trustForwardHeader", "trustedProxies and useForwardedHeaders in headgate.yaml decide whose X-Forwarded headers are believed"},
 		{"preserveLocationHeader", "let the server redirect to absolute URLs"},
-		{"headerField", "list the header in authResponseHeaders if the backend needs it"},
+		{"headerField", "list the header in authResponseHeaders if the pod needs it"},
 		{"maxResponseBodySize", "an EdgePolicy has no such setting"},
 		{"maxBodySize", "the server gets no body"},
 	} {

@@ -191,7 +191,7 @@ func (t *translation) readIngressBackend(in *installation, namespace string, ref
 	return result
 }
 
-const noALPNMessage = "headgate speaks HTTP/1.1 to a backend with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
+const noALPNMessage = "headgate speaks HTTP/1.1 to a pod with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
 
 func defaultSchemeOf(kubeService *framework.Object, port int) (scheme string) {
 	if port == 443 {
@@ -257,7 +257,7 @@ func (t *translation) convertTransport(
 	case scheme != "https":
 		t.http1Ports[backend] = true
 	case skipsVerification:
-		schemeOption.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
+		schemeOption.Note("the certificate of the pod is not verified; write a BackendTLSPolicy to verify it")
 		schemeOption.Note(noALPNMessage)
 		t.RequestAppProtocol(schemeOption, serviceKey.Namespace, serviceKey.Name, port, "https")
 	default:

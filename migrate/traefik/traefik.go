@@ -70,7 +70,7 @@ func conversionTable() []framework.Row {
 			From: "IngressRoute, Ingress", To: "HTTPRoute",
 			Note: "Rules of Traefik 2 and 3. `PathPrefix` `/api` also gets a pattern for `/apis`; where it is stripped, " +
 				"such paths are listed as different. Further matches keep the priorities. A negated header or host is not converted. " +
-				"Backends get a path as the client has spelled it",
+				"Pods get a path as the client has spelled it",
 		},
 		{From: "IngressRouteTCP, IngressRouteUDP", To: "TCPRoute, TLSRoute, UDPRoute", Note: "`ClientIP`, `ALPN` and a MiddlewareTCP close"},
 		{
@@ -197,7 +197,7 @@ func convert(c *framework.Conversion) {
 	t.applyMinTLSVersion()
 	keepsDefaultTimeout := t.pendingSettings[readTimeoutKey] == nil
 	if keepsDefaultTimeout {
-		c.AddPlanStep("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey +
+		c.AddPlanStep("Traefik waits for a silent pod without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey +
 			" in headgate.yaml, or give its rule timeouts.")
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.pendingSettings)) {

@@ -118,7 +118,7 @@ func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
 	tempFileMiB := max(0, cmp.Or(profile.MaxTempFile, defaultTempFileMiB))
 	settings := filter.Settings{
 		{Name: "backend-protocol", Value: protocol},
-		{Name: "errors of the backend are replaced", Value: strconv.FormatBool(profile.InterceptErrors)},
+		{Name: "errors of the pod are replaced", Value: strconv.FormatBool(profile.InterceptErrors)},
 		{Name: "compress", Value: compression(profile)},
 		{Name: "enable-modsecurity", Value: strconv.FormatBool(profile.Firewall.Enabled)},
 		{Name: "enable-owasp-core-rules", Value: strconv.FormatBool(profile.Firewall.CoreRules)},

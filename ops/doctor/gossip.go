@@ -109,7 +109,7 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 	}
 	for _, m := range status.Members {
 		if m.Name != status.Host {
-			r.ok("%s (%s) is a member, with our key", m.Name, m.Address)
+			r.ok("%s (%s) is in the group, with our key", m.Name, m.Address)
 		}
 		featuresAreKnown := len(m.Meta) > 0
 		supportsEdgePolicies := slices.Contains(strings.Fields(string(m.Meta)), gossip.KnowsPolicies)
@@ -122,7 +122,7 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 	}
 	isOnlyMember := len(status.Members) <= 1 // The list includes this host.
 	if isOnlyMember && len(status.Conditions) == 0 {
-		r.warn("no other host is a member of the group %s", status.Cluster).fix("start headgate-vip on the other hosts")
+		r.warn("no other edge host is in the group %s", status.Cluster).fix("start headgate-vip on the other hosts")
 	}
 }
 

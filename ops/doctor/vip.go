@@ -320,7 +320,7 @@ func (c vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, 
 		// The VIP has no known owner. The responder may be an edge host that has dropped out of the group, for example because it has the wrong
 		// key. EdgeHostAt recognizes such a host by its rejected heartbeats, and MissesHosts confirms that the group is incomplete.
 		if host := c.status.EdgeHostAt(mac.String()); host != "" && c.status.MissesHosts() {
-			c.ok("%s is at the edge host %q (hardware address %s), which is not a member", ip, host, mac)
+			c.ok("%s is at the edge host %q (hardware address %s), which is not in the group", ip, host, mac)
 			return
 		}
 	}

@@ -17,7 +17,7 @@ func newDevEcho() *cobra.Command {
 	var listen, name string
 	cmd := &cobra.Command{
 		Use:   "echo",
-		Short: "Run a small backend that answers with its name and the request",
+		Short: "Run a small server that answers with its name and the request",
 		Long: `echo is an HTTP/1.1 backend for the quick start and for tests. It answers every path with JSON: its name, the
 method, the request URI as received, the host and all headers. /status/NNN answers with that status, /delay?ms=N
 after that time, and a request with "Upgrade: websocket" becomes a WebSocket that sends every message back.

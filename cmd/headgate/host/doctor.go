@@ -10,7 +10,7 @@ func newDoctor() *cobra.Command {
 	return checkCommand(&cobra.Command{
 		Use:   "doctor",
 		Short: "Check this host and its network, and show how to fix each fault",
-		Long: `doctor first lists the conditions of the running host, as 'headgate status' does. It fails for a critical condition of
+		Long: `doctor first lists the conditions of the running host, as 'headgate status' does. It fails for an error of
 the host itself, such as a hung nginx worker or a daemon that does not respond, and warns about the others.
 
 Then it runs all tests of 'headgate check', and adds tests of the network around this host:

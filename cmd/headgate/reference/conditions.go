@@ -26,10 +26,11 @@ func renderConditionsPage() string {
 		if kind.GradeFact != "" {
 			meaning += " It can lower the host's health grade, where it appears as `" + kind.GradeFact + "`."
 		}
-		fmt.Fprintf(table, "| `%s` | %s | %s | `%s` |\n", kind.Code, kind.Severity, meaning, strings.ReplaceAll(kind.Remedy, "|", `\|`))
+		fmt.Fprintf(table, "| `%s` | %s | %s | `%s` |\n", kind.Code, kind.Severity.Label(), meaning, strings.ReplaceAll(kind.Remedy, "|", `\|`))
 	}
 	return conditionsIntroduction +
-		"\n## Conditions that degrade the host\n\n`headgate status` exits with 1. `headgate doctor` fails for the critical ones.\n" +
+		"\n## Conditions that degrade the host\n\n`headgate status` exits with 1. `headgate doctor` fails for the errors, " +
+		"whose severity is `critical` in JSON.\n" +
 		header + degrading.String() +
 		"\n## Conditions that only need attention\n\n`headgate status` lists them and exits with 0. `headgate doctor` warns.\n" +
 		header + others.String()

@@ -14,7 +14,7 @@ import (
 // apostrophes, because they would become backticks too. Each %s stands for the rows of a table.
 const productsTemplate = `# Access control of other products
 
-headgate does not enforce the annotations and policies on this page. To keep a migration from exposing a backend, the routes that they
+headgate does not enforce the annotations and policies on this page. To keep a migration from exposing a Service, the routes that they
 protect fail closed: headgate rejects their traffic.
 It reports the reason 'ForeignAccessControl' in 'headgate status', as an Event, and in the condition 'ResolvedRefs' of a route.
 

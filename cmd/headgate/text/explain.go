@@ -57,7 +57,7 @@ func (p *explainPage) printOutcome(e explain.Explanation) {
 		if e.Status != 0 {
 			label = fmt.Sprint(e.Status)
 		}
-		p.AddLine(label, "%s: %s", ifElse(e.Cause != "", e.Cause+" (critical)", string(e.Reason)), e.Why)
+		p.AddLine(label, "%s: %s", ifElse(e.Cause != "", e.Cause+" (error)", string(e.Reason)), e.Why)
 	}
 	for _, hint := range e.Hints {
 		p.ContinueEntry("- %s", hint)

@@ -83,5 +83,5 @@ func routeState(r routes.Route) string {
 	if r.Cause == "" {
 		return cmp.Or(r.Unavailable, "ok") // A daemon of release 0.5 names no cause.
 	}
-	return fmt.Sprintf("%s (%s)", r.Cause, r.Severity)
+	return fmt.Sprintf("%s (%s)", r.Cause, r.Severity.Label())
 }

@@ -118,7 +118,7 @@ func (p *statusPage) printCauses(causes []overview.Attention) {
 		for _, effect := range c.Effects {
 			p.ContinueEntry("  effect: %s", effect)
 		}
-		p.ContinueEntry("  %s (%s) → %s", c.Cause, c.Severity, c.Remedy)
+		p.ContinueEntry("  %s (%s) → %s", c.Cause, c.Severity.Label(), c.Remedy)
 	}
 	if omitted > 0 {
 		p.ContinueEntry("- and %d more of these kinds; add --verbose to see them", omitted)

@@ -82,7 +82,7 @@ func (v TopView) printAttentionItems(w io.Writer, o overview.Overview) {
 	shown := v.limitRows(len(o.Attention))
 	for _, a := range o.Attention[:shown] {
 		sentences := strings.Join(append([]string{a.Sentence}, a.Effects...), "; ")
-		fmt.Fprintf(w, "%s\t%s\n\t%s → %s\n", a.Severity, sentences, cmp.Or(a.Cause, string(a.Code)), a.Remedy)
+		fmt.Fprintf(w, "%s\t%s\n\t%s → %s\n", a.Severity.Label(), sentences, cmp.Or(a.Cause, string(a.Code)), a.Remedy)
 	}
 	if n := len(o.Attention) - shown + o.MoreAttention; n > 0 {
 		fmt.Fprintf(w, "and %d more: headgate status\n", n)

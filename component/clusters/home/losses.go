@@ -135,7 +135,7 @@ func (c *comparison) compareRoute(name string, old, next *model.Route) {
 	case !keepsChecks(old, next):
 		c.addLoss("check", "the access control of %s would be removed or changed", name)
 	case !slices.Equal(old.Backends, next.Backends) && c.oldHome.canServe(old) && !c.nextHome.canServe(next):
-		c.addLoss("endpoints", "%s would get other backends, and none of them has a healthy endpoint", name)
+		c.addLoss("endpoints", "%s would get other Services, and none of them has a healthy endpoint", name)
 	}
 }
 

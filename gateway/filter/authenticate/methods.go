@@ -13,7 +13,7 @@ import (
 // Spec is one element of the list spec.authenticate in an EdgePolicy, as users write it, such as {jwt: {...}}.
 // Exactly one field must be set.
 type Spec struct {
-	JWT *jwt.Spec `json:"jwt" doc:"Authenticates requests by a signed JSON Web Token (JWT). The token's claims become the claims of the request, and the token is passed on to the backend."`
+	JWT *jwt.Spec `json:"jwt" doc:"Authenticates requests by a signed JSON Web Token (JWT). The token's claims become the claims of the request, and the token is passed on to the pod."`
 
 	APIKey *apikey.Spec `json:"apiKey" doc:"Authenticates requests by an API key in a header, checked against a Secret. The sub claim is set to the name of the key's consumer."`
 

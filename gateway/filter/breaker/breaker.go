@@ -31,7 +31,7 @@ type Spec struct {
 }
 
 func (Spec) Doc() string {
-	return "A circuit breaker for each backend of the routes. Each edge host decides for itself."
+	return "A circuit breaker for each Service port of the routes. Each edge host decides for itself."
 }
 
 // Filter holds the settings of a route's breaker.

@@ -32,9 +32,9 @@ func Kind() filter.Kind {
 // Spec is the block as users write it.
 type Spec struct {
 	TTL           string   `json:"ttl" syntax:"duration" doc:"How long a response stays fresh if it has no max-age, s-maxage or Expires, for example 5m. This applies to the statuses 200, 203, 204, 301, 308, 404 and 410. If ttl is not set, such responses are not cached."`
-	Stale         string   `json:"stale" syntax:"duration" doc:"How long an expired response is still served while a new one is fetched in the background. The backend's stale-while-revalidate and must-revalidate take precedence."`
-	StaleIfError  string   `json:"staleIfError" syntax:"duration" doc:"How long an expired response is still served while the backend fails or has no endpoints. The default is the value of stale. The backend's stale-if-error and must-revalidate take precedence."`
-	KeyHeaders    []string `json:"keyHeaders" doc:"Request headers to add to the cache key, in addition to those that the backend lists in Vary. If you list Cookie or a credential header, requests with that header no longer bypass the cache."`
+	Stale         string   `json:"stale" syntax:"duration" doc:"How long an expired response is still served while a new one is fetched in the background. The pod's stale-while-revalidate and must-revalidate take precedence."`
+	StaleIfError  string   `json:"staleIfError" syntax:"duration" doc:"How long an expired response is still served while the Service fails or has no endpoints. The default is the value of stale. The pod's stale-if-error and must-revalidate take precedence."`
+	KeyHeaders    []string `json:"keyHeaders" doc:"Request headers to add to the cache key, in addition to those that the pod lists in Vary. If you list Cookie or a credential header, requests with that header no longer bypass the cache."`
 	IgnoreCookies []string `json:"ignoreCookies" doc:"Cookies that do not affect the response. A name may end in the wildcard *. A request with any other cookie bypasses the cache."`
 	Version       int64    `json:"version" doc:"Increase this number to purge the cached responses on all edge hosts."`
 	Disabled      bool     `json:"disabled" doc:"Turns off caching that a less specific policy, such as the Gateway's, has turned on."`
@@ -135,7 +135,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	protocol := cmp.Or(profile.Protocol, model.ProtocolHTTP)
 	if protocol != model.ProtocolHTTP && protocol != model.ProtocolHTTPS {
 		env.Report(env.Claim.Warning("", problem.Unsupported, fmt.Sprintf(
-			"the cache of policy %s has no effect on a backend that speaks %s; use HTTP/1.1 to the backend, or name a policy with cache.disabled",
+			"the cache of policy %s has no effect on a pod that speaks %s; use HTTP/1.1 to the pod, or name a policy with cache.disabled",
 			f.Policy, protocol)))
 		return nil, nil
 	}

@@ -71,7 +71,7 @@ func (f Filter) Describe() filter.Settings {
 		attempts = strconv.Itoa(*f.Attempts)
 	}
 	return filter.Settings{}.
-		Add("TLS to the backend", f.TLS).
+		Add("TLS to the pod", f.TLS).
 		AddWithDefault("timeouts.request", filter.Milliseconds(f.RequestMs), "0s").
 		AddWithDefault("timeouts.backendRequest", filter.Milliseconds(f.TryMs), "0s").
 		Add("retry.attempts", attempts).

@@ -35,7 +35,7 @@ type Spec struct {
 }
 
 func (Spec) Doc() string {
-	return "Custom pages that replace error responses from backends and from headgate, including those for rejected requests and " +
+	return "Custom pages that replace error responses from pods and from headgate, including those for rejected requests and " +
 		"maintenance. The status code does not change."
 }
 

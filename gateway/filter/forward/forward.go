@@ -30,7 +30,7 @@ func Kind() filter.Kind {
 type Spec map[string]string
 
 func (Spec) Doc() string {
-	return "Passes claims to the backend as request headers. For example, X-User: email sends the email claim in the header X-User. " +
+	return "Passes claims to the pod as request headers. For example, X-User: email sends the email claim in the header X-User. " +
 		"Client headers with these names are always removed."
 }
 

@@ -163,7 +163,7 @@ func (s Server) Describe() filter.Settings {
 	url := scheme + cmp.Or(s.Host, model.HostOfRequest) + string(s.Target)
 	return filter.Settings{}.
 		Add("auth-url", url).
-		AddComputed("upstream of auth-url", cmp.Or(string(s.Upstream), "this gateway")+s.describeClass()).
+		AddComputed("server of auth-url", cmp.Or(string(s.Upstream), "this gateway")+s.describeClass()).
 		AddComputed("time-out of auth-url", filter.Milliseconds(s.TimeoutMs)).
 		AddWithDefault("style of the server", filter.IfElse(s.RelaysDenials, "forward-auth", "auth-request"), "auth-request").
 		AddWithDefault("auth-method", s.Method, "GET").

@@ -23,13 +23,13 @@ func Kind() filter.Kind {
 // Spec is the block as users write it.
 type Spec struct {
 	MaxBodySize    string `json:"maxBodySize" doc:"The largest body of a request, such as 100MiB. A larger one gets 413. \"0\" sets no limit."`
-	IdleTimeout    string `json:"idleTimeout" syntax:"duration" doc:"How long a backend may go without reading or sending data, for example 1h. After that, the request gets 504 or its connection is closed."`
-	BufferRequests *bool  `json:"bufferRequests" doc:"If true, headgate reads the whole request body before it contacts the backend, which is the default for an Ingress. If false, it streams the body, which is the default for a Gateway API route."`
+	IdleTimeout    string `json:"idleTimeout" syntax:"duration" doc:"How long a pod may go without reading or sending data, for example 1h. After that, the request gets 504 or its connection is closed."`
+	BufferRequests *bool  `json:"bufferRequests" doc:"If true, headgate reads the whole request body before it contacts the pod, which is the default for an Ingress. If false, it streams the body, which is the default for a Gateway API route."`
 	HeaderBuffer   string `json:"headerBuffer" doc:"The size of the buffer for response headers, for example 64KiB. If the headers are larger, the client gets 502."`
 }
 
 func (Spec) Doc() string {
-	return "Controls how requests are proxied to the backend. An Ingress annotation for the same setting overrides this block, and so do " +
+	return "Controls how requests are proxied to the pod. An Ingress annotation for the same setting overrides this block, and so do " +
 		"the timeouts of a route's rule."
 }
 

@@ -63,7 +63,7 @@ func declareAnnotations() []annotations.Annotation {
 	}, {
 		Name: "permanent-redirect",
 		Doc: "Redirects every request to this URL. This happens before the redirect to HTTPS, the client IP lists and authentication. The " +
-			"path's Service does not need to exist. If the URL is invalid, the paths return 503, so that the backend is not exposed.",
+			"path's Service does not need to exist. If the URL is invalid, the paths return 503, so that the Service is not exposed.",
 		Values: targetHelp + variablesHelp, Default: "no redirect", Example: "https://shop.example.com$request_uri", Risk: annotations.Medium,
 		Parse:          annotations.Template(redirectTarget, targetHelp, func(v *settings, t model.Template) { v.Permanent = t }),
 		NoEffectReason: annotations.NoEffectIf("temporal-redirect takes precedence", func(v *settings) bool { return v.Temporal != "" }),

@@ -27,7 +27,7 @@ type Spec struct {
 }
 
 func (Spec) Doc() string {
-	return "Returns a fixed response to every request that passes the checks, without contacting a backend. A rule that uses this block " +
+	return "Returns a fixed response to every request that passes access control, without contacting a pod. A rule that uses this block " +
 		"needs no backendRefs."
 }
 

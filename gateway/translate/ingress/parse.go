@@ -71,7 +71,7 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	var c *claim.Claim
 	if src.OnlyDraft() { // The manifest has never been valid, so there is no version to serve, and the claim stays empty.
 		c = r.newParser(src).Claim
-		c.InvalidReason = "its manifest has a mistake"
+		c.InvalidReason = "its manifest has an error"
 	} else {
 		c = r.parse(src)
 	}

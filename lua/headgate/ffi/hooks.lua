@@ -305,7 +305,7 @@ return function(interface, exports)
         else
             return 1
         end
-        C.ngx_log_error_core(LOG_ERR, c.log, 0, "the upstream's certificate is refused: %s", reason)
+        C.ngx_log_error_core(LOG_ERR, c.log, 0, "the endpoint's certificate is refused: %s", reason)
         return 0
     end)
 

@@ -56,7 +56,7 @@ return {
     { "headgate_proxy_breaker_opened_total", "counter", "policy, upstream",
         "Times that the breaker of a policy has opened." },
     { "headgate_proxy_breaker_refusals_total", "counter", "policy, upstream",
-        "Requests that an open breaker has kept from the backend." },
+        "Requests that an open breaker has kept from the Service." },
     { "headgate_proxy_upstream_peers", "gauge", "upstream, state",
         "Endpoints of the Service ports that were used recently or have an ejected one: all, ejected, "
         .. "down by a health check." },

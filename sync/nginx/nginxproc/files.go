@@ -32,7 +32,7 @@ func (p *Proxy) writeFiles(files []File) error {
 		return nil
 	}
 	if err := os.MkdirAll(p.cfg.FilesDir, filesDirMode); err != nil {
-		return fmt.Errorf("make the folder of the certificates for backends: %w", err)
+		return fmt.Errorf("make the folder of the certificates for endpoints: %w", err)
 	}
 	for _, f := range files {
 		if filepath.Dir(f.Path) != filepath.Clean(p.cfg.FilesDir) {
@@ -43,7 +43,7 @@ func (p *Proxy) writeFiles(files []File) error {
 			continue
 		}
 		if err := statefile.WriteExact(f.Path, f.Content, confMode); err != nil {
-			return fmt.Errorf("write a certificate for backends: %w", err)
+			return fmt.Errorf("write a certificate for endpoints: %w", err)
 		}
 	}
 	return statefile.SyncFolder(p.cfg.FilesDir)

@@ -226,7 +226,7 @@ func (p *Proxy) Apply(ctx context.Context, c Conf) error {
 	defer p.mu.Unlock()
 	err := p.apply(ctx, c)
 	if pruneErr := p.pruneFiles(); pruneErr != nil {
-		p.cfg.Log.Warn("cannot remove unused backend certificates", "err", pruneErr)
+		p.cfg.Log.Warn("cannot remove unused certificates for endpoints", "err", pruneErr)
 	}
 	return err
 }

@@ -196,7 +196,7 @@ func (g *Group) refresh(ctx context.Context, routeLimit int) {
 	others := map[string]*hostStats{}
 	for name, s := range g.others {
 		if hasDataInLastHour := s.newestStep+hourSteps > stepOf(time.Now()); hasDataInLastHour {
-			s.statsHeader = statsHeader{Unavailable: "it is not a member of the group"}
+			s.statsHeader = statsHeader{Unavailable: "it is not in the group"}
 			s.routes = nil
 			others[name] = s
 		}

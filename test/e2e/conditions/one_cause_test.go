@@ -30,7 +30,7 @@ func TestAMissingServiceIsOneCauseWithOneName(t *testing.T) {
 	unwanted := regexp.MustCompile(`RouteFailing|RouteUnavailable|route-closed|headgate status|PID`)
 	for _, command := range []string{"status", "top --once", "explain http://old.test/", "routes old.test"} {
 		output := g.Output(strings.Fields(command)...)
-		mustContain(t, output, "BackendNotFound", "critical")
+		mustContain(t, output, "BackendNotFound", "error")
 		output, _, _ = strings.Cut(output, "FAILED IN 5 MIN") // The statistics of top use the reasons of the access log.
 		if strings.Count(output, "create the Service") != 1 || strings.Count(output, "→") > 1 || unwanted.MatchString(output) {
 			t.Errorf("%s does not show exactly one cause:\n%s", command, output)
@@ -47,8 +47,8 @@ func TestRefusingPodsAreOneCauseThatOutranksAHarmlessProblem(t *testing.T) {
 	if status := g.Output("status"); strings.Count(status, "Check targetPort") != 1 {
 		t.Errorf("two routes to one Service are not one cause:\n%s", status)
 	}
-	mustContain(t, g.Output("status"), "connection-refused (critical)", "typo.test", "shop.test")
-	mustContain(t, g.Output("routes", "typo.test"), "connection-refused (critical)", "InvalidAnnotation")
+	mustContain(t, g.Output("status"), "connection-refused (error)", "typo.test", "shop.test")
+	mustContain(t, g.Output("routes", "typo.test"), "connection-refused (error)", "InvalidAnnotation")
 	mustContain(t, g.Output("routes", "typo.test", "-o", "json"), `"total": 1`, `"rate limit"`)
 	mustContain(t, g.Output("routes"), "Ingress default/blog  ok")
 	mustContain(t, g.Output("routes", "other.test"), "no route serves")

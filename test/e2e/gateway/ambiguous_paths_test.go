@@ -369,9 +369,9 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	}
 	// `headgate explain` must say why a request is rejected. i002 is the Ingress for a.test/admin.
 	for request, why := range map[string]string{
-		"a.test /admin/../x": `"/admin/../x" of host "a.test", which has a check that this request does not pass (Ingress ` +
+		"a.test /admin/../x": `"/admin/../x" of host "a.test", which has access control that this request does not pass (Ingress ` +
 			f.namespace + "/i002)",
-		"a.test /gone;a": "which is closed", "snippet.test /key;a": `"/key"`, "a.gw /projects/a%2Fb/admin": "HTTPRoute",
+		"a.test /gone;a": "which fails closed", "snippet.test /key;a": `"/key"`, "a.gw /projects/a%2Fb/admin": "HTTPRoute",
 		"rewrite.test /static../admin": "rewritten path",
 	} {
 		host, target, _ := strings.Cut(request, " ")

@@ -193,7 +193,7 @@ func TestUpgradesByHand(t *testing.T) {
 	u.expectCommand(t, "proxy upgrade", exitFailure, "cannot serve: lua entry thread aborted")
 
 	u.install(t, luaLibrary, brokenBalancer)
-	u.expectCommand(t, "proxy upgrade", exitFailure, "request to a test backend")
+	u.expectCommand(t, "proxy upgrade", exitFailure, "request to a test server")
 
 	u.install(t, luaLibrary, luaWithoutFeature("overload"))
 	u.expectCommand(t, "proxy upgrade", exitFailure, "lacks features that are in use: overload")

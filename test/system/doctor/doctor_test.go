@@ -218,7 +218,7 @@ func TestCorrectlyConfiguredHostsPass(t *testing.T) {
 	var linesWhileRunning []doctor.Line
 	product.Until(t, "the hosts are members", func() bool {
 		linesWhileRunning = edge1.runDoctor(t, "gossip", "vip", "privileges")
-		return strings.Contains(fmt.Sprint(linesWhileRunning), "h10-9-0-12 (10.9.0.12:7946) is a member, with our key")
+		return strings.Contains(fmt.Sprint(linesWhileRunning), "h10-9-0-12 (10.9.0.12:7946) is in the group, with our key")
 	})
 	assertLines(t, linesWhileRunning, "warn the proxy of this host cannot serve… -> systemctl status headgate-proxy",
 		"ok the VIP process (PID … has CAP_NET_ADMIN")

@@ -43,7 +43,7 @@ function Attention({ overview: { attention, moreAttention, host } }: { overview:
       <ul class="list">
         {attention.slice(0, all ? undefined : fewItems).map((item) => (
           <li key={`${item.cause} ${item.subject} ${item.remedy}`}>
-            <Badge tone={item.severity === "critical" ? "bad" : "warn"}>{item.severity}</Badge>
+            {item.severity === "critical" ? <Badge tone="bad">error</Badge> : <Badge tone="warn">warning</Badge>}
             <div>
               <p>
                 <strong>{item.cause}</strong>: <Message text={item.sentence} />

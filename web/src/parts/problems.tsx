@@ -2,7 +2,7 @@ import type { AdminProblem } from "../api.gen";
 import { Badge, Card, Message } from "./basics";
 
 export function Level({ problem }: { problem: AdminProblem }) {
-  return problem.warning ? <Badge tone="warn">warning</Badge> : <Badge tone="bad">critical</Badge>;
+  return problem.warning ? <Badge tone="warn">warning</Badge> : <Badge tone="bad">error</Badge>;
 }
 
 /** Whether the message begins with the name of its field, as problem.Names in Go. */

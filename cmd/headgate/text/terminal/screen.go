@@ -65,7 +65,7 @@ func wrap(text string, indent, width int) string {
 func colorStates(text string) string {
 	const red, green, yellow, reset = "\x1b[31m", "\x1b[32m", "\x1b[33m", "\x1b[0m"
 	for _, states := range []struct{ color, lower, upper string }{
-		{red, "critical", `DEGRADED|FAIL(?:ED|ING)?|ERROR|DOWN|UNHEALTHY|NOT SYNCED|NOT READY|DOES NOT ANSWER|^error|^[45]\d\d`},
+		{red, "error", `DEGRADED|FAIL(?:ED|ING)?|ERROR|DOWN|UNHEALTHY|NOT SYNCED|NOT READY|DOES NOT ANSWER|^error|^[45]\d\d`},
 		{yellow, "warning|warn", "NEEDS ATTENTION|DRAINED|LOW"},
 		{green, "ok", "^ROUTED"},
 	} {

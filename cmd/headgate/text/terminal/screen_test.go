@@ -21,8 +21,8 @@ func TestScreenWrapsProseButNoCommand(t *testing.T) {
 
 func TestScreenColorsStatesButNoNames(t *testing.T) {
 	var got strings.Builder
-	err := PrintUnwrapped(Screen{Writer: &got, Color: true}, "ok.test  shop/critical  Gone (critical)\nheadgate  ok\n")
-	if want := "ok.test  shop/critical  Gone (\x1b[31mcritical\x1b[0m)\nheadgate  \x1b[32mok\x1b[0m\n"; err != nil || got.String() != want {
+	err := PrintUnwrapped(Screen{Writer: &got, Color: true}, "ok.test  shop/error  Gone (error)\nheadgate  ok\n")
+	if want := "ok.test  shop/error  Gone (\x1b[31merror\x1b[0m)\nheadgate  \x1b[32mok\x1b[0m\n"; err != nil || got.String() != want {
 		t.Errorf("got %q and %v, want %q", got.String(), err, want)
 	}
 }

@@ -376,7 +376,7 @@ func describeGap(name model.HostName, gap protection.Gap) (problem.Reason, strin
 	reason := problem.ClosedForProtection
 	switch {
 	case gap.Served.Withdrawn:
-		message += " by a rule of its last good version; fix its other problems; until then they get 503"
+		message += " by a rule of its last good version; fix its other errors; until then they get 503"
 	case gap.Why == protection.ByWithdrawnHost:
 		message += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
 	case gap.Why == protection.ByWholeSegments:

@@ -134,7 +134,7 @@ func (ib *ingressBuild) reportUnusableHostCA(c *candidate, requester *versions.V
 	why := fmt.Sprintf("%s has host %q ask all clients for a certificate (%s), and these cannot be verified",
 		requester.Key(), ib.Name, requester.Object.Setting("auth-tls-secret").Name)
 	p := c.Version.Problem(c.Version.Object.RulesField(), problem.HostConflict,
-		why+"; requests over https get 503; fix the problems of that object, or use another host")
+		why+"; requests over https get 503; fix the errors of that object, or use a different hostname")
 	// The requester's Secret may be missing only because cert-manager has not issued it yet. The Ingress of c may be the ACME solver that
 	// cert-manager needs in order to issue it. WaitsFor marks the problem as temporary, so that the admission webhook does not reject that
 	// solver.

@@ -54,7 +54,7 @@ func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
 
 func closedPathsProblem(v *versions.Version, affectedPaths string) problem.Problem {
 	return v.Problem(v.Object.RulesField(), problem.ClosedForProtection, fmt.Sprintf(
-		"the newest version of the %s restricts access, and cannot be served; fix its other problems; until then requests for %s fail",
+		"the newest version of the %s restricts access, and cannot be served; fix its other errors; until then requests for %s fail",
 		v.Kind, affectedPaths))
 }
 

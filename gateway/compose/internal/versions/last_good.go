@@ -240,7 +240,7 @@ func (v *Version) withClaim(c *claim.Claim) *Version {
 }
 
 // ReasonNewestVersionInvalid is the reason for closing a path that only an invalid version protects.
-const ReasonNewestVersionInvalid = "the newest version of its object restricts access to it, and has a mistake"
+const ReasonNewestVersionInvalid = "the newest version of its object restricts access to it, and has an error"
 
 // ReasonPathOfEarlierVersion is the reason for closing a path that WithClosedPathsOf has added.
 const ReasonPathOfEarlierVersion = "an earlier version of the object had the path"

@@ -16,7 +16,7 @@ import (
 // Spec is the method as users write it.
 type Spec struct {
 	Secret string            `json:"secret" required:"true" doc:"The Secret that holds the API keys. Each key of the Secret is the name of a consumer. Each line of its value is either an API key, or sha256: followed by the 64 hex digits of an API key's SHA-256 hash."`
-	From   string            `json:"from" default:"X-Api-Key" doc:"The header with the API key. The backend does not get it. In Authorization, the key follows the word Bearer."`
+	From   string            `json:"from" default:"X-Api-Key" doc:"The header with the API key. The pod does not get it. In Authorization, the key follows the word Bearer."`
 	Claims map[string]string `json:"claims" doc:"Further claims that all consumers of the Secret have, such as plan: free."`
 }
 

@@ -12,7 +12,7 @@ type Spec struct {
 	Secret string `json:"secret" required:"true" doc:"The Secret that holds the users. It contains either an htpasswd file, in the key auth or in a single key with another name, or one key per username with the password hash as its value."`
 	Realm  string `json:"realm" default:"Restricted" doc:"The realm in WWW-Authenticate."`
 
-	ForwardPassword bool `json:"forwardPassword" doc:"Passes the Authorization header on after the check, for a backend that asks for the same password. By default, the header is removed."`
+	ForwardPassword bool `json:"forwardPassword" doc:"Passes the Authorization header on after authentication, for a pod that asks for the same password. By default, the header is removed."`
 }
 
 // Conf holds the method's settings as they are pushed to the proxy.

@@ -44,7 +44,7 @@ type Spec struct {
 
 	InternalURL   string        `json:"internalURL" doc:"Where the edge hosts reach a provider whose public name they cannot resolve or connect to, such as http://keycloak.auth.svc:8080. Browsers still use the issuer."`
 	CookieDomain  string        `json:"cookieDomain" doc:"Makes one session valid for this domain and all its subdomains, such as example.com. Browsers send it to every server in the domain, including those that are not behind headgate. By default, each hostname has its own session."`
-	ForwardTokens *TokenHeaders `json:"forwardTokens" doc:"The request headers in which the backend receives the tokens of the user. By default, it receives none."`
+	ForwardTokens *TokenHeaders `json:"forwardTokens" doc:"The request headers in which the pod receives the tokens of the user. By default, it receives none."`
 
 	Scopes      []string `json:"scopes" doc:"The scopes to ask for, beside openid. The default is email and profile, and groups for providers that need it. The field offlineAccess adds offline_access."`
 	Lifetime    string   `json:"lifetime" syntax:"duration" default:"12h" doc:"How long a login lasts at most, from 1m to 90d. It ends sooner if the provider refuses to refresh it."`

@@ -88,7 +88,7 @@ function _M.new(deps)
         local banned_until = ngx.time() + BAN_SECONDS
         dict:set(lookup.url, new_generation, NO_EXPIRY, banned_until)
         ngx.log(ngx.ERR, "an answer without a length has outgrown the cache of policy ",
-            lookup.conf.policy, " and was aborted; its URL is not cached for a day; have the backend ",
+            lookup.conf.policy, " and was aborted; its URL is not cached for a day; have the application ",
             "send Content-Length or Cache-Control: no-store")
         return false
     end

@@ -30,7 +30,7 @@ function _M.new(pdk)
     local function explain(conf, r)
         local tls = conf.tls and backend_tls:get(conf.tls, r.stamp)
         if tls then
-            r:note("TLS to the backend, whose certificate "
+            r:note("TLS to the pod, whose certificate "
                 .. (tls.names and "must have one of the names " .. tls.names or "is not verified"))
         end
         if conf.requestMs then

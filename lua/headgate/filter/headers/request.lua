@@ -23,7 +23,7 @@ function _M.new(pdk)
             local name, value = conf.set[i][1], conf.set[i].fill(r)
             headers.replace(r, name, value)
             if r.explaining then
-                r:note("the backend gets " .. name .. ": " .. value)
+                r:note("the pod gets " .. name .. ": " .. value)
             end
         end
         if conf.edits then

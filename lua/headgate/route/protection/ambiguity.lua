@@ -58,7 +58,7 @@ local function describe_rejection(reading, route)
     local shown_path = gsub(reading.path, "[^!-~]", escape)
     local shown_name = name == "" and "*" or name
     local is_closed = route.unavailable == true
-    local obstacle = is_closed and "is closed" or "has a check that this request does not pass"
+    local obstacle = is_closed and "fails closed" or "has access control that this request does not pass"
     local object = source and format(" (%s %s/%s)", source[1], source[2], source[3]) or ""
     return format('a backend may read the request as one for "%s" of host "%s", which %s%s', shown_path, shown_name, obstacle, object)
 end
@@ -323,7 +323,7 @@ function _M.new(deps)
         -- /login;x, but a backend may serve that as /login. r:evades() reports whether the snippet applies to a reading in that way. The
         -- request has that method only if find_denying_route has made a dry run of a snippet.
         if not reason and r.evades and r:evades() then
-            reason = "a backend may read the path as one that a snippet limits or rewrites"
+            reason = "a pod may read the path as one that a snippet limits or rewrites"
         end
         return reason or examine_rewrite(r)
     end

@@ -150,7 +150,7 @@ func entra() Entry {
 			Notes: []string{
 				"The issuer must contain the ID of your tenant. `common` and `organizations` do not work.",
 				"Entra ID does not verify `email`, and Microsoft advises against authorizing by it. Write rules on `roles`, " +
-					"`groups` or `oid`. `forward` still passes the address to the backend.",
+					"`groups` or `oid`. `forward` still passes the address to the pod.",
 			},
 		},
 	}
