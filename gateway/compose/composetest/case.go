@@ -7,7 +7,6 @@ package composetest
 import (
 	"fmt"
 	"io/fs"
-	"maps"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
@@ -201,11 +200,3 @@ func (c *Case) SetFile(name string, data []byte) {
 }
 
 func (c *Case) Bytes() []byte { return txtar.Format(c.archive) }
-
-func (c *Case) FileNames() []string {
-	names := map[string]bool{}
-	for _, f := range c.archive.Files {
-		names[f.Name] = true
-	}
-	return slices.Sorted(maps.Keys(names))
-}

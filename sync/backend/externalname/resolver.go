@@ -331,19 +331,6 @@ func equalResolutions(a, b *snapshot.Resolution) bool {
 	return a.Name == b.Name && a.Err == b.Err && slices.Equal(a.Addresses, b.Addresses)
 }
 
-// ParseServer reads one entry of the setting dns.servers: an IP address, or an IP address and a port
-// ("10.0.0.53", "10.0.0.53:5353", "[fd00::53]:53"). The port defaults to 53.
-func ParseServer(s string) (netip.AddrPort, error) {
-	if address, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(s, "["), "]")); err == nil {
-		return netip.AddrPortFrom(address, 53), nil
-	}
-	server, err := netip.ParseAddrPort(s)
-	if err != nil || server.Port() == 0 {
-		return netip.AddrPort{}, fmt.Errorf("%q is not a DNS server: write an IP address, or an address and a port such as 10.0.0.53:53", s)
-	}
-	return server, nil
-}
-
 // fqdn validates a name, and returns it with a trailing dot (RFC 1035 section 3.1). It accepts underscores, which DNS allows although
 // Kubernetes does not.
 func fqdn(name string) (string, error) {

@@ -256,29 +256,3 @@ func TestAnswersAreCapped(t *testing.T) {
 		t.Errorf("got %d addresses starting at %v, want the lowest %d", len(got), got[0], maxAddresses)
 	}
 }
-
-func TestParseServer(t *testing.T) {
-	for _, c := range []struct{ in, want string }{
-		{"10.0.0.53", "10.0.0.53:53"},
-		{"10.0.0.53:5353", "10.0.0.53:5353"},
-		{"fd00::53", "[fd00::53]:53"},
-		{"[fd00::53]", "[fd00::53]:53"},
-		{"[fd00::53]:54", "[fd00::53]:54"},
-		{"fe80::1%eth0", "[fe80::1%eth0]:53"},
-		{"dns.example.org", ""},
-		{"10.0.0.53:0", ""},
-		{"10.0.0.53:70000", ""},
-		{"", ""},
-	} {
-		got, err := ParseServer(c.in)
-		if c.want == "" {
-			if err == nil {
-				t.Errorf("%q: got %v, want an error", c.in, got)
-			}
-			continue
-		}
-		if err != nil || got.String() != c.want {
-			t.Errorf("%q: got %v, %v, want %s", c.in, got, err, c.want)
-		}
-	}
-}
