@@ -102,7 +102,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       jwt:
-                        description: "Authenticates requests by a signed JSON Web Token (JWT). The token's claims become the claims of the request, and the token is passed on to the backend."
+                        description: "Authenticates requests by a signed JSON Web Token (JWT). The token's claims become the claims of the request, and the token is passed on to the pod."
                         type: object
                         nullable: true
                         x-kubernetes-preserve-unknown-fields: true
@@ -156,7 +156,7 @@ spec:
                             type: string
                             nullable: true
                           from:
-                            description: "The header with the API key. The backend does not get it. In Authorization, the key follows the word Bearer. Default: X-Api-Key."
+                            description: "The header with the API key. The pod does not get it. In Authorization, the key follows the word Bearer. Default: X-Api-Key."
                             type: string
                             nullable: true
                           claims:
@@ -181,7 +181,7 @@ spec:
                             type: string
                             nullable: true
                           forwardPassword:
-                            description: "Passes the Authorization header on after the check, for a backend that asks for the same password. By default, the header is removed."
+                            description: "Passes the Authorization header on after authentication, for a pod that asks for the same password. By default, the header is removed."
                             type: boolean
                             nullable: true
                       external:
@@ -260,7 +260,7 @@ spec:
                             type: string
                             nullable: true
                           forwardTokens:
-                            description: "The request headers in which the backend receives the tokens of the user. By default, it receives none."
+                            description: "The request headers in which the pod receives the tokens of the user. By default, it receives none."
                             type: object
                             nullable: true
                             x-kubernetes-preserve-unknown-fields: true
@@ -400,7 +400,7 @@ spec:
                         type: string
                         nullable: true
                 forward:
-                  description: "Passes claims to the backend as request headers. For example, X-User: email sends the email claim in the header X-User. Client headers with these names are always removed."
+                  description: "Passes claims to the pod as request headers. For example, X-User: email sends the email claim in the header X-User. Client headers with these names are always removed."
                   type: object
                   nullable: true
                   additionalProperties:
@@ -435,7 +435,7 @@ spec:
                         type: string
                         nullable: true
                 respond:
-                  description: "Returns a fixed response to every request that passes the checks, without contacting a backend. A rule that uses this block needs no backendRefs."
+                  description: "Returns a fixed response to every request that passes access control, without contacting a pod. A rule that uses this block needs no backendRefs."
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -464,17 +464,17 @@ spec:
                       nullable: true
                       pattern: '^(0?|[0-9]+d|(([0-9]+[.]?[0-9]*|[.][0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$'
                     stale:
-                      description: "How long an expired response is still served while a new one is fetched in the background. The backend's stale-while-revalidate and must-revalidate take precedence."
+                      description: "How long an expired response is still served while a new one is fetched in the background. The pod's stale-while-revalidate and must-revalidate take precedence."
                       type: string
                       nullable: true
                       pattern: '^(0?|[0-9]+d|(([0-9]+[.]?[0-9]*|[.][0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$'
                     staleIfError:
-                      description: "How long an expired response is still served while the backend fails or has no endpoints. The default is the value of stale. The backend's stale-if-error and must-revalidate take precedence."
+                      description: "How long an expired response is still served while the Service fails or has no endpoints. The default is the value of stale. The pod's stale-if-error and must-revalidate take precedence."
                       type: string
                       nullable: true
                       pattern: '^(0?|[0-9]+d|(([0-9]+[.]?[0-9]*|[.][0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$'
                     keyHeaders:
-                      description: "Request headers to add to the cache key, in addition to those that the backend lists in Vary. If you list Cookie or a credential header, requests with that header no longer bypass the cache."
+                      description: "Request headers to add to the cache key, in addition to those that the pod lists in Vary. If you list Cookie or a credential header, requests with that header no longer bypass the cache."
                       type: array
                       nullable: true
                       items:
@@ -496,7 +496,7 @@ spec:
                       type: boolean
                       nullable: true
                 breaker:
-                  description: "A circuit breaker for each backend of the routes. Each edge host decides for itself."
+                  description: "A circuit breaker for each Service port of the routes. Each edge host decides for itself."
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -524,7 +524,7 @@ spec:
                   type: boolean
                   nullable: true
                 proxy:
-                  description: "Controls how requests are proxied to the backend. An Ingress annotation for the same setting overrides this block, and so do the timeouts of a route's rule."
+                  description: "Controls how requests are proxied to the pod. An Ingress annotation for the same setting overrides this block, and so do the timeouts of a route's rule."
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -534,12 +534,12 @@ spec:
                       type: string
                       nullable: true
                     idleTimeout:
-                      description: "How long a backend may go without reading or sending data, for example 1h. After that, the request gets 504 or its connection is closed."
+                      description: "How long a pod may go without reading or sending data, for example 1h. After that, the request gets 504 or its connection is closed."
                       type: string
                       nullable: true
                       pattern: '^(0?|[0-9]+d|(([0-9]+[.]?[0-9]*|[.][0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$'
                     bufferRequests:
-                      description: "If true, headgate reads the whole request body before it contacts the backend, which is the default for an Ingress. If false, it streams the body, which is the default for a Gateway API route."
+                      description: "If true, headgate reads the whole request body before it contacts the pod, which is the default for an Ingress. If false, it streams the body, which is the default for a Gateway API route."
                       type: boolean
                       nullable: true
                     headerBuffer:
@@ -547,7 +547,7 @@ spec:
                       type: string
                       nullable: true
                 pages:
-                  description: "Custom pages that replace error responses from backends and from headgate, including those for rejected requests and maintenance. The status code does not change."
+                  description: "Custom pages that replace error responses from pods and from headgate, including those for rejected requests and maintenance. The status code does not change."
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -573,7 +573,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       host:
-                        description: "A host name, or a wildcard such as *.example.com for all names below it."
+                        description: "A hostname, or a wildcard such as *.example.com for all names below it."
                         type: string
                         nullable: true
                       path:
@@ -605,7 +605,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       host:
-                        description: "A host name, or a wildcard such as *.example.com for all names below it. The most specific entry counts. Required."
+                        description: "A hostname, or a wildcard such as *.example.com for all names below it. The most specific entry counts. Required."
                         type: string
                         nullable: true
                       paths:

@@ -58,7 +58,7 @@ rules:
   - {apiGroups: [networking.k8s.io], resources: [ingressclasses], verbs: [list, watch]}
   # Hosts, paths and backends. get: publish.clearOnStop looks again before it takes the addresses out.
   - {apiGroups: [networking.k8s.io], resources: [ingresses], verbs: [get, list, watch]}
-  # Ports of the backends.
+  # Ports of the Services.
   - {apiGroups: [""], resources: [services], verbs: [list, watch]}
   # Addresses of the pods.
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
