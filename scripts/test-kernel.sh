@@ -11,9 +11,9 @@ cd "$(dirname "$0")/.."
 suite=(
   vip/nat .
   vip/firewall .
-  vip/drain '^Test(FlowsSurviveAMove|AllExpiresByItself|ANewProcessGoesOn|Available|ErrorMessagesReachTheOldOwner|AFlowFromAPortThatWasUsedBefore)$'
+  vip/drain '^Test(FlowsSurviveAMove|AllExpiresByItself|ANewProcessGoesOn|Available|ErrorMessagesReachTheOldOwner|AFlowFromAPortThatWasUsedBefore|AReusedPortAtABoundListener)$'
   vip/conntracksync .
-  test/system/rehash '^TestConnectionsSurvive$/^two_subnets'
+  test/system/rehash '^TestConnectionsSurvive$/^two_subnets|AtABoundListener'
   vip/addr .
   vip/arp .
   vip/ndp .

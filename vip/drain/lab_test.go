@@ -102,11 +102,13 @@ func (e *edge) mustDo(f func() error) {
 }
 
 // startServer starts a TCP server in the place of nginx. It greets each client with the host's name, and then echoes the client's data.
-func (e *edge) startServer() {
+func (e *edge) startServer() { e.listen(fmt.Sprintf(":%d", port)) }
+
+func (e *edge) listen(address string) {
 	e.t.Helper()
 	var listener net.Listener
 	e.mustDo(func() (err error) {
-		listener, err = net.Listen("tcp", fmt.Sprintf(":%d", port))
+		listener, err = net.Listen("tcp", address)
 		return err
 	})
 	var running sync.WaitGroup
@@ -259,7 +261,9 @@ type flow struct {
 
 func (l *lab) dial() (*flow, error) { return l.dialFrom(0) }
 
-func (l *lab) dialFrom(localPort int) (*flow, error) {
+func (l *lab) dialFrom(localPort int) (*flow, error) { return l.dialPort(localPort, port) }
+
+func (l *lab) dialPort(localPort int, port uint16) (*flow, error) {
 	var conn net.Conn
 	err := l.client.Do(func() (err error) {
 		dialer := net.Dialer{Timeout: waitTimeout, LocalAddr: &net.TCPAddr{Port: localPort}}

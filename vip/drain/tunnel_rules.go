@@ -316,9 +316,10 @@ func (r ringRules) writeLocalFlowChains() {
 	add(setMark(0), r.isSearchOrCopy(), goTo(acceptAndCopyChain))
 	// For a packet that was sent here directly, the sender's record may be outdated, so search.
 	add(r.fromTunnelWithHops(directHops, directHops), goTo(startSearchChain))
+	// A connection that began here since the last rehash is newer than any record of its ports on another host.
+	add(r.loadFlow(), inSet(openedSet), accept())
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
-	// Shortly after a rehash, search unless the connection is known to have begun on this host.
-	add(rehashIsRecent(), r.loadFlow(), notInSet(openedSet), withinAmbiguousRate(), goTo(startSearchChain))
+	add(rehashIsRecent(), withinAmbiguousRate(), goTo(startSearchChain))
 	add(accept())
 
 	// A packet that matches only a listening socket returns to decisionChain, which treats it as unknown.

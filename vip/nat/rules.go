@@ -203,6 +203,7 @@ func (t *table) writeScreen() {
 	// Connections from this host itself do not pass prerouting, so screen them on output.
 	addRule := t.resetBaseChain("screen_local", nftables.ChainTypeFilter, nftables.ChainHookOutput, afterConntrack)
 	t.dispatchToService(addRule, destination, screenMap, ctState(expr.CtStateBitNEW))
+	t.detectStaleFlows(addRule)
 
 	// Count replies after NAT has restored the service's address as their source.
 	addRule = t.resetBaseChain("count_replies", nftables.ChainTypeFilter, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource+1)
@@ -234,6 +235,7 @@ func (t *table) writeIncomingScreen() {
 	}
 	markForeign(t.destinationIn(pooledSet))                       // any port of a pooled VIP
 	markForeign(inSet(t.loadServiceKey(destination), serviceSet)) // a service's port on a configured VIP
+	t.passStaleFlowsOn(addRule)
 
 	t.dispatchToService(addRule, destination, screenMap, nil)
 	// All other ports of a pooled VIP are closed, but a configured VIP may serve any local program.

@@ -36,6 +36,7 @@ const hostConfigEnv = "HEADGATE_TEST_REHASH_HOST"
 const (
 	tunnelPort  = 7948 // the setting vip.flowPort: the tunnel, and the replication of connection tracking entries
 	proxyPort   = 8443 // an echo server, which runs on each host in place of nginx, and on the pod
+	streamPort  = 8993 // an echo server in place of the stream process, which binds to the VIP instead of the wildcard address
 	servicePort = 5432 // a Service that the kernel forwards to the pod
 	guardedPort = 5433 // a Service whose source ranges admit no client
 )
@@ -134,6 +135,8 @@ func (p *hostProcess) run(ctx context.Context) {
 func (p *hostProcess) installServiceRules() *nat.Rules {
 	services := map[forward.Key]*forward.Service{}
 	for i, vip := range p.Shared {
+		stream := forward.Key{Address: netip.AddrPortFrom(vip, streamPort), Transport: model.TCP}
+		services[stream] = &forward.Service{Key: stream, Local: true}
 		for _, transport := range []model.Transport{model.TCP, model.UDP} {
 			for _, port := range []uint16{servicePort, guardedPort} {
 				// A Restricted Service admits only the clients in its source ranges, and guardedPort has no ranges.

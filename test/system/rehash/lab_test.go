@@ -25,11 +25,11 @@ import (
 
 const waitTimeout = product.WaitTimeout
 
-// firewallRules is a stateful firewall for the edge hosts. It opens only two ports: 7948 for the tunnel between the hosts, as the manual
-// requires, and 8443 (proxyPort) for the echo server that runs on each host in place of nginx.
+// firewallRules is a stateful firewall for the edge hosts. It opens only 7948 for the tunnel between the hosts, as the manual
+// requires, and the ports of the echo servers.
 const firewallRules = `table inet filter {
 	chain input { type filter hook input priority 0; policy drop; ct state invalid drop; ct state established,related accept; iif lo accept
-		meta l4proto ipv6-icmp accept; meta l4proto { tcp, udp } th dport { 7948, 8443 } accept; }
+		meta l4proto ipv6-icmp accept; meta l4proto { tcp, udp } th dport { 7948, 8443, 8993 } accept; }
 	chain forward { type filter hook forward priority 0; policy drop; ct state invalid drop; ct status dnat accept; }
 }`
 
@@ -99,6 +99,7 @@ func newLab(t *testing.T, opts options) *lab {
 		}
 		for _, a := range h.Shared {
 			h.AddAddress(t, "lo", netip.PrefixFrom(a, a.BitLen()))
+			l.listenTCP(h.Namespace, h.Name, netip.AddrPortFrom(a, streamPort).String())
 		}
 		h.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1") // flows must also survive on a hardened host with a strict filter
 		l.shell(h.Namespace, "echo '"+firewallRules+"' | nft -f -")
@@ -151,17 +152,8 @@ func (l *lab) connect(n *netns.Namespace, network, machine int) *netns.Namespace
 // startEchoServer serves proxyPort. Over TCP, it first sends its name, and then echoes what it receives.
 // Over UDP, it responds to each datagram with its name and the sender's address.
 func (l *lab) startEchoServer(n *netns.Namespace, name string, addresses []netip.Addr) {
+	l.listenTCP(n, name, fmt.Sprint(":", proxyPort))
 	l.must(n.Do(func() error {
-		listener, err := (&net.ListenConfig{KeepAlive: -1}).Listen(l.Context(), "tcp", fmt.Sprint(":", proxyPort))
-		if err != nil {
-			return err
-		}
-		l.Cleanup(func() { _ = listener.Close() })
-		go func() {
-			for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
-				go serveEcho(conn, name)
-			}
-		}()
 		for _, a := range addresses {
 			socket, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, proxyPort)))
 			if err != nil {
@@ -179,6 +171,22 @@ func (l *lab) startEchoServer(n *netns.Namespace, name string, addresses []netip
 				}
 			}()
 		}
+		return nil
+	}))
+}
+
+func (l *lab) listenTCP(n *netns.Namespace, name, address string) {
+	l.must(n.Do(func() error {
+		listener, err := (&net.ListenConfig{KeepAlive: -1}).Listen(l.Context(), "tcp", address)
+		if err != nil {
+			return err
+		}
+		l.Cleanup(func() { _ = listener.Close() })
+		go func() {
+			for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+				go serveEcho(conn, name)
+			}
+		}()
 		return nil
 	}))
 }

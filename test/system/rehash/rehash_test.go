@@ -33,7 +33,7 @@ func (l *lab) openAllKinds(perFamily int) (flows []*flow) {
 		flows = append(flows, l.openFlows(protocol, proxyPort, perFamily, anyClientPort)...)
 		flows = append(flows, l.openFlows(protocol, servicePort, perFamily, anyClientPort)...)
 	}
-	return flows
+	return append(flows, l.openFlows("tcp", streamPort, perFamily, anyClientPort)...)
 }
 
 func (f *flow) isService() bool { return strings.HasPrefix(f.server, "pod") }
@@ -220,6 +220,45 @@ func TestReusedPorts(t *testing.T) {
 	for _, h := range l.edges[:2] {
 		l.routeTo(h)
 		l.verifyFlows("at a host that remembers the port", flows)
+	}
+}
+
+// Conntrack remembers a closed connection for longer than its socket exists. The listener must not reset the next one from that port.
+func TestReusedPortsAtABoundListener(t *testing.T) {
+	t.Parallel()
+	const firstClientPort = 20000
+	l := newLab(t, options{hosts: 3, subnets: 1})
+	l.start(l.edges...)
+	for _, owner := range slices.Repeat(l.edges, 2) {
+		l.routeTo(owner)
+		flows := l.openFlows("tcp", streamPort, 2, firstClientPort)
+		for _, h := range l.edges {
+			l.routeTo(h)
+			l.verifyFlows("through "+h.Name, flows)
+		}
+		l.routeTo(owner)
+		for _, f := range flows {
+			conn, _ := f.Conn.(*net.TCPConn)
+			l.must(errors.Join(conn.SetLinger(0), conn.Close())) // a reset leaves neither side in TIME_WAIT
+		}
+	}
+}
+
+// A client that never reads, such as a sender of logs, learns only from a reset that its connection is gone.
+func TestAClosedConnectionIsResetAtABoundListener(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, options{hosts: 2, subnets: 1})
+	l.start(l.edges...)
+	l.routeTo(l.edges[0])
+	for _, f := range l.openFlows("tcp", streamPort, 1, anyClientPort) {
+		_, err := io.WriteString(f, closeCommand)
+		l.must(err)
+		_, err = io.Copy(io.Discard, f)
+		l.must(err)
+		product.Until(l, "a write fails", func() bool {
+			_, err := io.WriteString(f, ".")
+			return errors.Is(err, syscall.EPIPE)
+		})
 	}
 }
 

@@ -1,0 +1,42 @@
+package nat
+
+import (
+	"github.com/google/nftables/expr"
+
+	"headgate/vip/conntrack"
+	"headgate/vip/drain"
+)
+
+// To nftables, a listener that is bound to a VIP looks like a connection, so only conntrack can tell that a packet belongs to another host.
+// But an entry outlives its socket by up to two minutes, in which the client may reuse its port on another host. Only the TCP stack knows
+// that the entry is stale, and shows it by responding with a bare RST.
+
+// These are conntrack marks.
+const (
+	// staleFlow needs no bit of its own, because Active otherwise occurs only together with conntrack.Mark.
+	staleFlow = conntrack.Active
+	// offeredFlow is a stale flow of which the other hosts have been offered a packet. Its second bit is not reserved for headgate, and is
+	// touched only in the entries of closed connections.
+	offeredFlow = staleFlow | 0x40000000
+)
+
+func compareFlowMark(mask uint32, op expr.CmpOp, bits uint32) part {
+	return compare(masked(ct(expr.CtKeyMARK), nativeEndian(mask), nativeEndian(0)), op, nativeEndian(bits)...)
+}
+
+// detectStaleFlows may drop several resets, because the kernel filters a whole batch of packets before it delivers the first. If no other
+// host has the connection, the client's next packet gets its reset.
+func (t *table) detectStaleFlows(addOutputRule func(...part)) {
+	const assured = 1 << 2 // IPS_ASSURED: this host has completed a handshake
+	fromVIP := inSet(t.loadIP(source, regFirst), drainableSet)
+	fromService := inSet(t.loadServiceKey(source), serviceSet)
+	addOutputRule(tcpFlags(resetFlag|ackFlag, expr.CmpOpEq, resetFlag), fromVIP, fromService, anyBit(ct(expr.CtKeySTATUS), assured),
+		compareFlowMark(offeredFlow, expr.CmpOpNeq, offeredFlow), setFlowMark(offeredFlow, staleFlow), drop())
+}
+
+func (t *table) passStaleFlowsOn(addPreroutingRule func(...part)) {
+	isStale := compareFlowMark(conntrack.Mark|staleFlow, expr.CmpOpEq, staleFlow)
+	toVIP := t.destinationIn(drainableSet)
+	addPreroutingRule(isStale, toVIP, opensTCP(), unmarkFlow(offeredFlow)) // the kernel may keep the entry for a new connection
+	addPreroutingRule(isStale, toVIP, continuesTCP(), markFlow(offeredFlow), setDrainMark(drain.Foreign))
+}
