@@ -103,7 +103,9 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		report.Pending = err.Error()
 	case err != nil:
 		rl.env.log.Warn("the configuration is not reloaded", "err", err)
-		err = fmt.Errorf("%s: %w", strings.Join(report.Reload, ", "), err)
+		if len(report.Reload) > 0 {
+			err = fmt.Errorf("%s: %w", strings.Join(report.Reload, ", "), err)
+		}
 		// Mark headgate.yaml as invalid only if it can be the cause. It cannot if the reload was cancelled, or if none of its keys has changed,
 		// for example because only a file with custom nginx directives was edited.
 		currentYAML := rl.env.active.Load().yamlSettings()
