@@ -62,14 +62,23 @@ func (h Holder) Remedy() string {
 	return "ss -ltnp, as root, shows its process: stop that"
 }
 
-// TakenAddress is an address on which nginx cannot listen, because another process uses it.
+// TakenAddress is an address on which nginx cannot listen, because another process uses it or a socket of nginx overlaps it.
 type TakenAddress struct {
 	Address string // as nginx writes it: "0.0.0.0:80"
 	UDP     bool   // nginx uses UDP only for HTTP/3
 	By      Holder
+
+	// These fields are set if nginx itself is the holder.
+	ownSocket netip.AddrPort
+	confPath  string
 }
 
 func (t TakenAddress) String() string {
+	// A restart of the unit would keep the sockets, and a start would reuse the old nginx.conf.
+	if t.ownSocket.IsValid() {
+		return fmt.Sprintf("the proxy cannot open %s while it listens on %s: drain this host and start the proxy afresh "+
+			"(systemctl stop headgate headgate-proxy && rm %s && systemctl start headgate)", t.Address, t.ownSocket, t.confPath)
+	}
 	// For UDP, the hint in Remedy needs the option -u of ss in place of -t.
 	if t.UDP {
 		return "UDP port " + t.Address + " is taken by " + t.By.String() + ": free it (" +
@@ -112,6 +121,34 @@ func (p *Proxy) findAddressesInUse(addresses []listenAddress) []TakenAddress {
 			}
 			if h := s.describeHolder(pidByInode[s.inode]); !p.isOwnNginx(h) {
 				found = append(found, TakenAddress{Address: a.String(), UDP: a.udp, By: h})
+				break
+			}
+		}
+	}
+	return found
+}
+
+// findOwnOverlaps finds the TCP addresses that a reload cannot bind, because nginx opens its new sockets before it closes the old ones.
+// That affects a change from a specific address to the wildcard of the same port, and the reverse.
+func (p *Proxy) findOwnOverlaps(conf, previousConf []byte) []TakenAddress {
+	wanted := parseListenAddresses(conf)
+	previous := parseListenAddresses(previousConf)
+	if slices.Equal(wanted, previous) {
+		return nil
+	}
+	sockets, _ := listListeningSockets() // Without the list, the reload itself runs into the conflict.
+	var found []TakenAddress
+	for _, a := range wanted {
+		sharesWildcardSocket := slices.ContainsFunc(wanted, func(other listenAddress) bool {
+			return other != a && !other.udp && other.Addr().IsUnspecified() && other.Port() == a.Port() && other.Addr().Is4() == a.Addr().Is4()
+		})
+		if a.udp || sharesWildcardSocket {
+			continue
+		}
+		for _, s := range sockets {
+			overlaps := s.address != a.AddrPort && s.conflictsWith(a)
+			if overlaps && slices.Contains(previous, listenAddress{AddrPort: s.address}) && p.isOwnNginx(s.holder()) {
+				found = append(found, TakenAddress{Address: a.String(), ownSocket: s.address, confPath: p.cfg.Conf})
 				break
 			}
 		}

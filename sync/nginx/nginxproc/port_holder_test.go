@@ -248,3 +248,28 @@ func TestOwnListenersAreNotConflicts(t *testing.T) {
 		t.Errorf("%v", found)
 	}
 }
+
+func TestReloadBetweenAnAddressAndItsWildcard(t *testing.T) {
+	for from, to := range map[string]string{"127.0.0.1": "0.0.0.0", "0.0.0.0": "127.0.0.1"} {
+		t.Run(from, func(t *testing.T) {
+			env := newNginxTestEnv(t)
+			listeningOn := func(generation, address string) Conf {
+				c := env.conf(generation, "", "")
+				c.Text = []byte(strings.Replace(string(c.Text), "listen 127.0.0.1:", "listen "+address+":", 1))
+				return c
+			}
+			proxy := New(env.proxyConfig())
+			env.runInBackground(proxy)
+			env.apply(proxy, listeningOn("one", from))
+			want := fmt.Sprintf("the proxy cannot open %s:%d while it listens on %s:%[2]d", to, env.port, from)
+			if err := proxy.Apply(t.Context(), listeningOn("two", to)); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+			if got, err := env.get("/"); got != "one" {
+				t.Errorf("the last good configuration does not serve: %q, %v", got, err)
+			}
+			// A further address either has a socket of its own or shares the wildcard's.
+			env.apply(proxy, listeningOn("three", fmt.Sprintf("127.0.0.2:%d;\nlisten %s", env.port, from)))
+		})
+	}
+}

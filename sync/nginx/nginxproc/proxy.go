@@ -248,6 +248,10 @@ func (p *Proxy) apply(ctx context.Context, c Conf) error {
 	}
 	switch {
 	case running:
+		if overlaps := p.findOwnOverlaps(c.Text, previousConf); len(overlaps) > 0 {
+			_, restoreErr := p.restoreLastGood() // nginx has not read the new file, so it needs no reload.
+			return errors.Join(&ReloadError{Operation: "reload", Taken: overlaps, Cause: unix.EADDRINUSE}, restoreErr)
+		}
 		// Only the newly added listen addresses can conflict with other programs.
 		err = p.reload(ctx, c.Generation, addedAddresses(c.Text, previousConf))
 	case p.cfg.Mode == Managed:

@@ -25,7 +25,7 @@ type ReloadError struct {
 	Operation string
 	// LogTail has the last lines that nginx logged during the operation.
 	LogTail string
-	// Taken lists the addresses that nginx could not bind because other processes use them.
+	// Taken lists the addresses that nginx could not bind because they are in use.
 	Taken []TakenAddress
 	Cause error
 }
