@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -8,13 +9,18 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
 	"headgate/config"
+	"headgate/group/gossip"
 )
 
 // Interface is a network interface of this host.
 type Interface struct {
 	Name      string         `json:"Name"`
 	Addresses []netip.Prefix `json:"Addresses"` // without link-local addresses
+	Transient []netip.Addr   `json:"-"`         // those of Addresses that are temporary (RFC 8981) or deprecated
 }
 
 // Interfaces lists this host's network interfaces that are up, except loopback, in the kernel's order.
@@ -23,6 +29,7 @@ func Interfaces() ([]Interface, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the interfaces: %w", err)
 	}
+	transient := listTransientAddresses()
 	var list []Interface
 	for _, iface := range all {
 		if iface.Flags&net.FlagLoopback != 0 || iface.Flags&net.FlagUp == 0 {
@@ -32,7 +39,7 @@ func Interfaces() ([]Interface, error) {
 		if err != nil {
 			return nil, fmt.Errorf("list the addresses of %s: %w", iface.Name, err)
 		}
-		entry := Interface{Name: iface.Name}
+		entry := Interface{Name: iface.Name, Transient: transient[iface.Index]}
 		for _, a := range addresses {
 			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
 				entry.Addresses = append(entry.Addresses, p)
@@ -41,6 +48,17 @@ func Interfaces() ([]Interface, error) {
 		list = append(list, entry)
 	}
 	return list, nil
+}
+
+func listTransientAddresses() (byLinkIndex map[int][]netip.Addr) {
+	byLinkIndex = map[int][]netip.Addr{}
+	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_V6) // The flags only rank the addresses, so an incomplete list will do.
+	for _, a := range addresses {
+		if ip, ok := netip.AddrFromSlice(a.IP); ok && a.Flags&(unix.IFA_F_TEMPORARY|unix.IFA_F_DEPRECATED) != 0 {
+			byLinkIndex[a.LinkIndex] = append(byLinkIndex[a.LinkIndex], ip)
+		}
+	}
+	return byLinkIndex
 }
 
 // InterfaceOf returns the name of the interface whose subnet contains vip, a virtual IP address (VIP) that the headgate hosts share.
@@ -68,8 +86,9 @@ func InterfaceOf(interfaces []Interface, vip string) (string, error) {
 // ErrNoAddress reports that an interface has no address that other hosts could use.
 var ErrNoAddress = errors.New("no address by which the other hosts reach this one: give --address")
 
-// OwnAddress chooses the address at which the other headgate hosts reach this host.
-func OwnAddress(interfaces []Interface, interfaceName string, vips []string) (string, error) {
+// OwnAddress chooses the address at which the other headgate hosts reach this host. If members already has an address of this host,
+// that entry is returned as it is written, so that the host is not listed twice.
+func OwnAddress(interfaces []Interface, interfaceName string, vips, members []string) (string, error) {
 	isVIP := map[netip.Addr]bool{}
 	wantIPv6 := false
 	for n, text := range vips {
@@ -82,19 +101,32 @@ func OwnAddress(interfaces []Interface, interfaceName string, vips []string) (st
 		}
 		isVIP[p.Addr()] = true
 	}
-	hint := ""
+	for _, member := range members {
+		host, _, _ := gossip.PeerAddress(member, 0) // An invalid entry matches no address.
+		isListed := func(a netip.Prefix) bool { return a.Addr().String() == host && !isVIP[a.Addr()] }
+		if slices.ContainsFunc(interfaces, func(iface Interface) bool { return slices.ContainsFunc(iface.Addresses, isListed) }) {
+			return member, nil
+		}
+	}
+	hint, lastResort := "", ""
 	for _, iface := range interfaces {
 		if iface.Name != interfaceName {
 			continue
 		}
 		for _, a := range iface.Addresses {
 			if a.Addr().Is6() == wantIPv6 && !isVIP[a.Addr()] {
-				return a.Addr().String(), nil
+				if !slices.Contains(iface.Transient, a.Addr()) {
+					return a.Addr().String(), nil
+				}
+				lastResort = cmp.Or(lastResort, a.Addr().String())
 			}
 			if isVIP[a.Addr()] {
 				hint = fmt.Sprintf("; if %s is this host's own address, choose an unused address as the VIP", a.Addr())
 			}
 		}
+	}
+	if lastResort != "" {
+		return lastResort, nil
 	}
 	return "", fmt.Errorf("%s has %w%s", interfaceName, ErrNoAddress, hint)
 }

@@ -244,13 +244,37 @@ func TestInterfaceAndOwnAddressAreDerivedFromTheVIP(t *testing.T) {
 		{"eth2", "if 10.0.0.9 is this host's own address, choose an unused address as the VIP", []string{"10.0.0.9"}},
 		{"eth9", "eth9 has no address by which", []string{"10.0.0.10"}},
 	} {
-		got, err := OwnAddress(interfaces, c.iface, c.vips)
+		got, err := OwnAddress(interfaces, c.iface, c.vips, nil)
 		if err != nil {
 			got = err.Error()
 		}
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%s %v: %q, want %q", c.iface, c.vips, got, c.want)
 		}
+	}
+}
+
+func TestOwnAddressPrefersListedAndStableAddresses(t *testing.T) {
+	temporary := netip.MustParsePrefix("2001:db8::abcd/64")
+	interfaces := []Interface{
+		{
+			Name:      "eth0",
+			Addresses: []netip.Prefix{temporary, netip.MustParsePrefix("2001:db8::99/64"), netip.MustParsePrefix("2001:db8::12/64")},
+			Transient: []netip.Addr{temporary.Addr()},
+		},
+		{Name: "eth1", Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.12/24")}},
+	}
+	for member, want := range map[string]string{
+		"2001:db8::12": "2001:db8::12", "2001:DB8:0::12": "2001:DB8:0::12", "[2001:db8::12]:7000": "[2001:db8::12]:7000",
+		"10.0.0.12": "10.0.0.12", "edge3.example.com": "2001:db8::99",
+	} {
+		if got, err := OwnAddress(interfaces, "eth0", []string{"2001:db8::10"}, []string{"2001:db8::11", member}); got != want {
+			t.Errorf("with the member %s: got %q, %v, want %q", member, got, err, want)
+		}
+	}
+	interfaces[0].Addresses = []netip.Prefix{temporary}
+	if got, err := OwnAddress(interfaces, "eth0", []string{"2001:db8::10"}, nil); got != "2001:db8::abcd" {
+		t.Errorf("got %q, %v, want the only address", got, err)
 	}
 }
 

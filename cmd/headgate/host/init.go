@@ -163,7 +163,7 @@ func (f *setupFlags) manifestDirs() ([]string, error) {
 
 // subnetHints lists addresses that are known to be in this host's subnet, such as the virtual IP addresses (VIPs). A hint is never selected
 // as the host's own address.
-func (f *setupFlags) detectNetwork(subnetHints []string) error {
+func (f *setupFlags) detectNetwork(subnetHints, members []string) error {
 	bothSet := f.iface != "" && f.address != ""
 	if bothSet || len(subnetHints) == 0 {
 		return nil
@@ -178,7 +178,7 @@ func (f *setupFlags) detectNetwork(subnetHints []string) error {
 		}
 	}
 	if f.address == "" {
-		f.address, err = setup.OwnAddress(all, f.iface, subnetHints)
+		f.address, err = setup.OwnAddress(all, f.iface, subnetHints, members)
 	}
 	return err
 }
@@ -268,7 +268,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	// This host's address is in the subnet of the VIPs or, if BGP announces all VIPs, in that of the routers.
 	vips := setup.WithControlPlane(config.VIP{Addresses: f.vips}, controlPlane)
 	subnetHints := setup.InterfaceHints(vips, bgp)
-	if err := f.detectNetwork(subnetHints); err != nil {
+	if err := f.detectNetwork(subnetHints, f.members); err != nil {
 		return cli.UsageError(err)
 	}
 	// Nothing is written before the configuration is known to be valid.

@@ -147,7 +147,7 @@ func joinedVIPs(invitation setup.Join) []string {
 }
 
 func (f *joinFlags) buildConfig(invitation setup.Join, interfaceHints []string) (c config.Config, kubeconfig []byte, err error) {
-	if err := f.detectNetwork(interfaceHints); err != nil {
+	if err := f.detectNetwork(interfaceHints, invitation.Peers); err != nil {
 		return c, nil, err
 	}
 	f.previous = f.previous.ForJoin(invitation, f.address)
