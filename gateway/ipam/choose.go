@@ -208,8 +208,10 @@ func (a *allocator) poolsFor(req *request, family snapshot.Family) ([]*Pool, err
 		return pools, nil
 	case firstAccessErr != nil:
 		return nil, firstAccessErr
+	case wantedPoolName != "" && slices.ContainsFunc(a.Pools, func(pool Pool) bool { return pool.Name == wantedPoolName }):
+		return nil, fmt.Errorf("pool %s has no %s addresses; ask for another pool, or have the administrator add some", wantedPoolName, family)
 	case wantedPoolName != "":
-		return nil, fmt.Errorf("there is no pool %s with %s addresses; name one that `headgate services` lists", wantedPoolName, family)
+		return nil, fmt.Errorf("there is no pool %s; name one that `headgate services` lists", wantedPoolName)
 	}
 	return nil, fmt.Errorf(
 		"no pool assigns %s addresses automatically; ask for a pool or an address, or have the administrator add to loadBalancer.pools", family)

@@ -172,6 +172,12 @@ func TestDualStack(t *testing.T) {
 	c.expect("p .1:25, r .2:25, p [2001:db8::1]:25", "q: no IPv6 address is free")
 }
 
+func TestRequestedPoolLacksAFamily(t *testing.T) {
+	c := newLAN(t)
+	c.applyLoadBalancer("p", "headgate.io/address-pool: lan", "ipFamilies: [IPv4, IPv6], ipFamilyPolicy: RequireDualStack")
+	c.expect("", "pool lan has no IPv6 addresses")
+}
+
 // The pool includes 192.0.2.1, which is a virtual IP address of the gateway, and 192.0.2.2, which is an edge host's own address. A Service
 // may use the free ports of the virtual IP address, but never the host's own address.
 func TestAddressesOfTheEdge(t *testing.T) {
