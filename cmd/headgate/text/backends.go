@@ -26,11 +26,18 @@ func Upstreams(w io.Writer, l backends.List) error {
 	return nil
 }
 
+func noEndpointsNote(upstream string) string {
+	if isStream := strings.Contains(upstream, "#tcp") || strings.Contains(upstream, "#udp"); isStream {
+		return "no endpoints"
+	}
+	return "no endpoints: 503"
+}
+
 func upstreamNote(u backends.Upstream) string {
 	notDraining := u.Peers - u.Draining
 	switch {
 	case u.Peers == 0:
-		return "no endpoints: 503"
+		return noEndpointsNote(u.Upstream)
 	case u.FailureReason != "":
 		return "requests fail: " + string(u.FailureReason)
 	case u.Panic:

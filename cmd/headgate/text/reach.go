@@ -89,7 +89,7 @@ func printServiceEndpoints(w io.Writer, service reach.ServiceReport) {
 	if len(service.Peers) == 0 && service.Cluster != "" {
 		fmt.Fprintf(w, "%s\t%s\t-\t-\t-\tno endpoints in cluster %s\n", service.Upstream, service.Mode, service.Cluster)
 	} else if len(service.Peers) == 0 {
-		fmt.Fprintf(w, "%s\t%s\t-\t-\t-\tno endpoints: 503\n", service.Upstream, service.Mode)
+		fmt.Fprintf(w, "%s\t%s\t-\t-\t-\t%s\n", service.Upstream, service.Mode, noEndpointsNote(string(service.Upstream)))
 	}
 	for _, p := range service.Peers {
 		state := string(p.State)

@@ -6,7 +6,9 @@ import (
 	"testing"
 
 	"headgate/cmd/headgate/text"
+	"headgate/gateway/model"
 	"headgate/gateway/reach"
+	"headgate/ops/backends"
 )
 
 // When the report is limited to the Service shop/web, the output must leave out shop/web2 and the node n3, which only shop/web2 uses.
@@ -39,5 +41,23 @@ shop/web/80  auto  -              n2    none    its pods are left out
 	var got strings.Builder
 	if err := text.Reach(&got, r.FilterByName("shop/web")); err != nil || got.String() != want {
 		t.Errorf("error: %v; output:\n%s", err, &got)
+	}
+}
+
+func TestMissingEndpointsHaveAStatusCodeOnlyForHTTP(t *testing.T) {
+	for upstream, want := range map[model.UpstreamID]string{
+		"shop/web/80": "no endpoints: 503\n", "shop/web/80#1f3a": "no endpoints: 503\n",
+		"shop/web/80#udp6": "no endpoints\n", "shop/web/80#tcp": "no endpoints\n",
+	} {
+		var got strings.Builder
+		err := text.Reach(&got, reach.Report{Services: []reach.ServiceReport{{Upstream: upstream}}})
+		if err != nil || !strings.HasSuffix(got.String(), want) {
+			t.Errorf("%s: got %q, %v, want the state %q", upstream, got.String(), err, want)
+		}
+		got.Reset()
+		err = text.Upstreams(&got, backends.List{Upstreams: []backends.Upstream{{Upstream: string(upstream)}}})
+		if err != nil || !strings.HasSuffix(got.String(), want) {
+			t.Errorf("%s: got %q, %v, want the note %q", upstream, got.String(), err, want)
+		}
 	}
 }
