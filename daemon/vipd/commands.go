@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -32,6 +33,10 @@ func (p *Process) commandHandler(execute func(context.Context, vipclient.Order) 
 		if err := json.NewDecoder(io.LimitReader(r.Body, maxCommandBytes)).Decode(&order); err != nil {
 			socket.WriteJSON(w, http.StatusBadRequest, vipclient.Done{Error: "the body is not a valid command: " + err.Error()})
 			return
+		}
+		// An exact match comes first, because the name of a VIP group may look like an address.
+		if ip, err := netip.ParseAddr(order.VIP); err == nil && findVIP(p.status(), order.VIP) == nil {
+			order.VIP = ip.Unmap().String()
 		}
 		// Finish the command even if the client disconnects.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), vipclient.MoveTimeout)

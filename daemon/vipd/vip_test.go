@@ -237,7 +237,10 @@ func startTestProcess(t *testing.T) config.Config {
 	host := &fakeHost{}
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: "edge1", Kernel: host, Wire: host, Publisher: host, Log: p.log, Health: proxyHealth, Observe: p.transitionCounts.count,
-		VIPs: []speaker.VIP{{Name: "web", Addresses: []speaker.Address{{IP: netip.MustParseAddr("192.0.2.10"), Bits: 32, Interface: "eth0"}}}},
+		VIPs: []speaker.VIP{{Name: "web", Addresses: []speaker.Address{
+			{IP: netip.MustParseAddr("192.0.2.10"), Bits: 32, Interface: "eth0"},
+			{IP: netip.MustParseAddr("2001:db8::10"), Bits: 128, Interface: "eth0"},
+		}}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -279,6 +282,7 @@ func TestCommands(t *testing.T) {
 		wantErr error
 	}{
 		{"move", vipclient.Order{VIP: "192.0.2.10", Host: "edge1"}, "192.0.2.10 is at edge1", nil},
+		{"move", vipclient.Order{VIP: "2001:DB8:0::10", Host: "edge1"}, "2001:db8::10 is at edge1", nil},
 		{
 			"move", vipclient.Order{VIP: "web", Host: "edge2"},
 			`not done: web cannot be moved to edge2: no host of that name is known: write one of ["edge1"]`, vipclient.ErrRefused,
