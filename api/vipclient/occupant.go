@@ -29,8 +29,14 @@ func (s Status) MissesHosts() bool {
 }
 
 // An occupant may be the active edge host, cut off by a firewall or a wrong key, and removing the address from it would cause an outage. So
-// that is advised only if all edge hosts are in contact.
+// that is advised only if all edge hosts are in contact, and none of them is the occupant.
 func (s Status) describeOccupant(mac string) string {
+	for _, member := range s.Members {
+		if member.Alive && slices.Contains(member.MACAddresses, mac) {
+			return fmt.Sprintf("the edge host %q (hardware address %s) answers for it: check that all hosts configure the same VIPs, "+
+				"and restart headgate-vip where they have changed", member.Host, mac)
+		}
+	}
 	if !s.MissesHosts() {
 		return fmt.Sprintf("the machine with hardware address %s answers for it: remove the address there", mac)
 	}

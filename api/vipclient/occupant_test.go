@@ -28,6 +28,11 @@ func TestOccupantAdviceNeverTargetsAnEdgeHost(t *testing.T) {
 		"its heartbeats are rejected": {gossip: inGroup, rejectedSenders: rejectedFromB, want: `the edge host "b"`},
 		"without heartbeats":          {gossip: inGroup, want: "may be an edge host"},
 		"a member is silent":          {gossip: inGroup, members: []speaker.MemberStatus{{Alive: false}}, want: "may be an edge host"},
+		"a member has the address in another VIP": {
+			gossip:  inGroup,
+			members: []speaker.MemberStatus{{Host: "b", Alive: true, MACAddresses: []string{mac}}},
+			want:    `the edge host "b"`,
+		},
 		"a third host has the wrong key": {
 			gossip:          &gossip.Status{Conditions: []gossip.Condition{{Kind: gossip.WrongKey}}},
 			members:         []speaker.MemberStatus{{Alive: true}},
