@@ -102,9 +102,9 @@ describe("a route with denied paths", function()
     end
 
     it("rejects a request if any of its readings is denied", function()
-        assert.matches("is closed", rejection_for("/Key;a", "a.test"))
-        assert.matches("is closed", rejection_for("/Key", "x@a.test"))
-        assert.matches("is closed", rejection_for("/KEY/", "a.test", true))
+        assert.matches("fails closed", rejection_for("/Key;a", "a.test"))
+        assert.matches("fails closed", rejection_for("/Key", "x@a.test"))
+        assert.matches("fails closed", rejection_for("/KEY/", "a.test", true))
         assert.is_nil(rejection_for("/KEY/", "a.test"))
         assert.is_nil(rejection_for("/Key;a", "b.test"))
     end)

@@ -104,7 +104,7 @@ func (e expectation) checkStatusCommand(t *testing.T, s admin.Status) {
 	// The page begins with the host's state, then the condition's message, and then its code, severity and remedy.
 	mustContain(t, lines[0], strings.ToUpper(string(e.state)))
 	mustContain(t, lines[1], e.Message)
-	mustContain(t, lines[2], string(e.Code), string(e.Severity), e.Remedy)
+	mustContain(t, lines[2], string(e.Code), e.Severity.Label(), e.Remedy)
 	isAboutAnotherHost := strings.HasSuffix(e.Remedy, "# on that host")
 	if strings.Contains(page.String(), "headgate status") && !isAboutAnotherHost {
 		t.Errorf("status advises itself:\n%s", &page)
@@ -154,7 +154,7 @@ func (e expectation) checkDashboardAndTop(t *testing.T, h *host) {
 	}
 	var page strings.Builder
 	product.Must(t, text.TopView{}.Top(&page, dashboard))
-	mustContain(t, page.String(), e.Message, string(e.Code), string(e.Severity), e.Remedy, strings.ToUpper(string(e.state)))
+	mustContain(t, page.String(), e.Message, string(e.Code), e.Severity.Label(), e.Remedy, strings.ToUpper(string(e.state)))
 }
 
 func (e expectation) checkMetrics(t *testing.T, h *host) {

@@ -60,7 +60,7 @@ local function describe_rejection(reading, route)
     local is_closed = route.unavailable == true
     local obstacle = is_closed and "fails closed" or "has access control that this request does not pass"
     local object = source and format(" (%s %s/%s)", source[1], source[2], source[3]) or ""
-    return format('a backend may read the request as one for "%s" of host "%s", which %s%s', shown_path, shown_name, obstacle, object)
+    return format('a pod may read the request as one for "%s" of host "%s", which %s%s', shown_path, shown_name, obstacle, object)
 end
 
 function _M.new(deps)
@@ -229,7 +229,7 @@ function _M.new(deps)
         for _, other_name in ipairs(other_names) do
             local host, load_failed, reject_status = router:host(other_name, r.stamp)
             if not reason and (load_failed or reject_status) then
-                reason = format('a backend may read the host name as "%s", which is refused', other_name)
+                reason = format('a pod may read the hostname as "%s", which is refused', other_name)
             elseif not reason and host then
                 reason = examine_all_readings(r, host, target, other_name)
                 if not reason and joined_target then
@@ -257,8 +257,8 @@ function _M.new(deps)
             return nil
         end
         if readings.has_parent_segment(path) and has_stricter_path(r.host, route) then
-            return 'a backend may find ".." in the rewritten path, and so reach a path of the host '
-                .. "that has a check"
+            return 'a pod may find ".." in the rewritten path, and so reach a path of the host '
+                .. "that has access control"
         end
     end
 
