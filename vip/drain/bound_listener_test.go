@@ -44,8 +44,6 @@ func (e *edge) serveStream(address netip.AddrPort) {
 		e.Sysctl(e.t, "net/"+family+"/ip_nonlocal_bind", "1")
 	}
 	e.listen(address.String())
-	// A forwarded service turns conntrack's check of sequence numbers off.
-	e.Sysctl(e.t, "net/netfilter/nf_conntrack_tcp_be_liberal", "1")
 	e.mustDo(func() error {
 		rules, err := nat.Open(filepath.Join(e.t.TempDir(), "settings"))
 		if err != nil {
@@ -56,4 +54,6 @@ func (e *edge) serveStream(address netip.AddrPort) {
 		services := map[forward.Key]*forward.Service{key: {Key: key, Local: true}}
 		return rules.Apply(services, &nat.Network{VIPs: []netip.Addr{address.Addr()}})
 	})
+	// A forwarded service turns conntrack's check of sequence numbers off. The key exists only after the rules have loaded the module.
+	e.Sysctl(e.t, "net/netfilter/nf_conntrack_tcp_be_liberal", "1")
 }
