@@ -17,6 +17,8 @@ fi
 source_dir=$(mktemp -d)
 trap 'rm -rf "$source_dir"' EXIT
 git archive "$commit" | tar -C "$source_dir" -xf -
+# Go would otherwise download the toolchain that the release names, and compile everything again with it.
+sed -i "s/^toolchain .*/$(grep '^toolchain ' go.mod)/" "$source_dir/go.mod"
 # Older commits keep the version in the package main. The linker ignores the variable that does not exist.
 set_version="-X main.version=$version -X headgate/cmd/headgate/cli.version=$version"
 # Today's compiler flags let Go find all dependencies in its build cache.
