@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-release=0.6.0
+release=0.7.0
 
 if [ -e .git ] && commit=$(git describe --always --abbrev=12 --exclude '*' --dirty=.dirty 2>/dev/null); then
   echo "$release+$(git rev-list --count HEAD).g$commit"
