@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"net/netip"
 	"slices"
 	"sync"
 
@@ -54,16 +53,16 @@ func (s *trafficSplit) update(wanted []Backend, maxStickyClients int) {
 	s.backends = next
 }
 
-// With session affinity, pick hashes the client's address, which gives the same result on all edge hosts. If all weights are 0, it returns
-// a backend without endpoints.
-func (s *trafficSplit) pick(client netip.Addr) *backend {
+// If all weights are 0, pick returns a backend without endpoints.
+func (s *trafficSplit) pick(client clientKey) *backend {
+	hash, isHashed := client.hash(s.sticky)
 	switch {
 	case s.totalWeight == 0:
 		return &backend{}
 	case len(s.backends) == 1:
 		return s.backends[0]
-	case s.sticky:
-		point := int64(hashOf(client.AsSlice()) % uint64(s.totalWeight))
+	case isHashed:
+		point := int64(hash % uint64(s.totalWeight))
 		for _, b := range s.backends {
 			point -= int64(b.Weight)
 			if point < 0 {

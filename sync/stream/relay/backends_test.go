@@ -19,9 +19,8 @@ func TestBackendsShareByWeight(t *testing.T) {
 		{Upstream: "b", Weight: 2, Peers: peersAt(env.startPod("b"), env.startPod("b"), env.startPod("b"))},
 		{Upstream: "empty", Weight: 1}, {Weight: 2},
 	}
-	udp.Backends = []Backend{
-		{Upstream: "a", Weight: 1, Peers: peersAt(env.startUDPPod("a"))}, {Upstream: "b", Weight: 1, Peers: peersAt(env.startUDPPod("b"))},
-	}
+	a := Backend{Upstream: "a", Weight: 1, Peers: peersAt(env.startUDPPod("a"))}
+	udp.Backends = []Backend{a}
 	got := map[string]int{}
 	for range 20 {
 		env.load(tcp, udp) // a reload must not reset the round-robin position
@@ -35,6 +34,9 @@ func TestBackendsShareByWeight(t *testing.T) {
 	// A UDP session stays with its backend until that backend is removed.
 	first := env.dial(udp)
 	env.sendAndExpect(first, "1", "a1")
+	a.Weight = 0
+	udp.Backends = []Backend{a, {Upstream: "b", Weight: 1, Peers: peersAt(env.startUDPPod("b"))}}
+	env.load(udp)
 	env.sendAndExpect(first, "2", "a2")
 	env.sendAndExpect(env.dial(udp), "3", "b3")
 	udp.Backends = udp.Backends[1:]
@@ -50,7 +52,7 @@ func TestAffinityKeepsTheBackend(t *testing.T) {
 	s.update([]Backend{{Upstream: "a", Weight: 3, Affinity: time.Hour}, {Upstream: "b", Weight: 1}}, maxStickyClients)
 	got := map[model.UpstreamID]int{}
 	for i := range 1000 {
-		clientIP := numberedAddr(i).Addr()
+		clientIP := clientKey{ip: numberedAddr(i).Addr()}
 		first := s.pick(clientIP).Upstream
 		second := s.pick(clientIP).Upstream
 		got[first+second]++

@@ -72,8 +72,26 @@ func (b *balancer) updatePeers(wanted []Peer) {
 	}
 }
 
+// clientKey is what the choice of a peer may depend on.
+type clientKey struct {
+	ip      netip.Addr
+	udpPort uint16 // 0 for TCP
+}
+
+// hash returns false if the peers take turns. A UDP session is hashed because it begins anew on another edge host when its address moves,
+// and must reach the same peer from there.
+func (c clientKey) hash(hasAffinity bool) (hash uint64, isHashed bool) { //nolint:revive // affinity is data, and no mode of the caller
+	switch {
+	case hasAffinity:
+		return hashOf(c.ip.AsSlice()), true
+	case c.udpPort != 0:
+		return hashOf(binary.BigEndian.AppendUint16(c.ip.AsSlice(), c.udpPort)), true
+	}
+	return 0, false
+}
+
 // pick returns a peer that is not in tried. It uses a peer that has recently failed only if there is no other.
-func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time) (netip.AddrPort, bool) {
+func (b *balancer) pick(client clientKey, tried []netip.AddrPort, now time.Time) (netip.AddrPort, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	untried := func(p *peer) bool { return !slices.Contains(tried, p.Address) }
@@ -88,23 +106,23 @@ func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time
 	return p.Address, true
 }
 
-func (b *balancer) pickEligible(client netip.Addr, tried []netip.AddrPort, now time.Time, eligible func(*peer) bool) *peer {
+func (b *balancer) pickEligible(client clientKey, tried []netip.AddrPort, now time.Time, eligible func(*peer) bool) *peer {
 	if b.affinity == 0 {
 		return b.pickIgnoringBindings(client, tried, eligible)
 	}
-	bound, hasBinding := b.bindingsByClient[client]
+	bound, hasBinding := b.bindingsByClient[client.ip]
 	p := b.byAddress[bound.Peer] // nil for an unknown client, and if the client's peer is gone
 	if p == nil || now.After(bound.Until) || !eligible(p) {
 		p = b.pickIgnoringBindings(client, tried, eligible)
 	}
 	mayBind := hasBinding || len(b.bindingsByClient) < b.maxBindings
 	if p != nil && mayBind {
-		b.bindingsByClient[client] = binding{p.Address, now.Add(b.affinity)}
+		b.bindingsByClient[client.ip] = binding{p.Address, now.Add(b.affinity)}
 	}
 	return p
 }
 
-func (b *balancer) pickIgnoringBindings(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) *peer {
+func (b *balancer) pickIgnoringBindings(client clientKey, tried []netip.AddrPort, eligible func(*peer) bool) *peer {
 	if b.clusters == nil {
 		return b.pickAmong(b.peers, client, eligible)
 	}
@@ -112,11 +130,11 @@ func (b *balancer) pickIgnoringBindings(client netip.Addr, tried []netip.AddrPor
 	return b.pickAmong(peersOfCluster, client, eligible)
 }
 
-func (b *balancer) pickAmong(peers []*peer, client netip.Addr, eligible func(*peer) bool) *peer {
-	if b.affinity == 0 {
-		return roundRobin(peers, eligible)
+func (b *balancer) pickAmong(peers []*peer, client clientKey, eligible func(*peer) bool) *peer {
+	if hash, isHashed := client.hash(b.affinity > 0); isHashed {
+		return rendezvous(peers, hash, eligible)
 	}
-	return rendezvous(peers, client, eligible)
+	return roundRobin(peers, eligible)
 }
 
 func roundRobin(peers []*peer, eligible func(*peer) bool) *peer {
@@ -139,11 +157,10 @@ func roundRobin(peers []*peer, eligible func(*peer) bool) *peer {
 }
 
 // rendezvous uses weighted rendezvous hashing, so every edge host picks the same peer for a client.
-func rendezvous(peers []*peer, client netip.Addr, eligible func(*peer) bool) *peer {
+func rendezvous(peers []*peer, clientHash uint64, eligible func(*peer) bool) *peer {
 	const golden = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio, a common multiplier for mixing bits
 	var best *peer
 	highest := -1.0
-	clientHash := hashOf(client.AsSlice())
 	for _, p := range peers {
 		h := (clientHash ^ p.hash) * golden
 		h = (h ^ h>>32) * golden

@@ -19,7 +19,7 @@ func numberedAddr(n int) netip.AddrPort {
 // clients each of the peers 0 to 3 got.
 func pickFor600Clients(b *balancer, now time.Time) (peerNumbers []uint16, counts [4]int) {
 	for i := range 600 {
-		p, _ := b.pick(numberedAddr(i).Addr(), nil, now)
+		p, _ := b.pick(clientKey{ip: numberedAddr(i).Addr()}, nil, now)
 		peerNumbers = append(peerNumbers, p.Port())
 		counts[p.Port()]++
 	}
@@ -82,6 +82,30 @@ func TestTableHasTheBestPeers(t *testing.T) {
 		})
 		if len(table.Streams) != 1 || !slices.Equal(table.Streams[0].Peers, peersAt(numberedAddr(i))) {
 			t.Errorf("of %v: %+v", peers[i:], table)
+		}
+	}
+}
+
+// The two balancers stand for two edge hosts, which see the sessions in a different order.
+func TestAUDPSessionGetsTheSamePeerOnEveryHost(t *testing.T) {
+	var owner, standby balancer
+	backend := Backend{Peers: []Peer{{Address: numberedAddr(1), Weight: 1}, {Address: numberedAddr(2), Weight: 2}}}
+	owner.update(backend, 0)
+	standby.update(backend, 0)
+	now := time.Now()
+	session := func(port uint16) clientKey { return clientKey{ip: numberedAddr(9).Addr(), udpPort: port} }
+	peers := map[uint16]netip.AddrPort{}
+	var counts [3]int
+	for port := uint16(1); port <= 600; port++ {
+		peers[port], _ = owner.pick(session(port), nil, now)
+		counts[peers[port].Port()]++
+	}
+	if counts[1] < 160 || counts[1] > 240 {
+		t.Errorf("the sessions per peer are %v, want about 1:2", counts[1:])
+	}
+	for port := uint16(600); port > 0; port-- {
+		if got, _ := standby.pick(session(port), nil, now); got != peers[port] {
+			t.Fatalf("the session from port %d moves from %s to %s", port, peers[port], got)
 		}
 	}
 }

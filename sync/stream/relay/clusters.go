@@ -110,7 +110,7 @@ func (c *clusterState) rank(tried []netip.AddrPort) int {
 	return rank
 }
 
-func (b *balancer) pickCluster(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) []*peer {
+func (b *balancer) pickCluster(client clientKey, tried []netip.AddrPort, eligible func(*peer) bool) []*peer {
 	var best []*peer
 	bestRank := math.MaxInt
 	for _, c := range b.clusters {

@@ -57,7 +57,7 @@ func TestRetriesReachAnotherCluster(t *testing.T) {
 		var b balancer
 		backend := twoClusterBackend(green, noAffinity)
 		b.update(backend, noStickyClients)
-		var anyClientIP netip.Addr
+		var anyClientIP clientKey
 		var tried []netip.AddrPort
 		for backend.hasUntried(tried) {
 			p, found := b.pick(anyClientIP, tried, time.Now())

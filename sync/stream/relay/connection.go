@@ -59,8 +59,15 @@ func (c *connState) admit(s *service, sender netip.Addr) outcome {
 
 func (c *connState) peer() netip.AddrPort { return c.Tried[len(c.Tried)-1] }
 
-func (c *connState) pickBackend() {
-	c.backend = c.service.split.pick(c.Client.Addr())
+func (c *connState) clientKey(socketType int) clientKey {
+	if socketType == unix.SOCK_DGRAM {
+		return clientKey{ip: c.Client.Addr(), udpPort: c.Client.Port()}
+	}
+	return clientKey{ip: c.Client.Addr()}
+}
+
+func (c *connState) pickBackend(socketType int) {
+	c.backend = c.service.split.pick(c.clientKey(socketType))
 	c.Upstream = c.backend.Upstream
 }
 
@@ -79,7 +86,7 @@ func (c *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 			}
 			c.service.retries.Add(1)
 		}
-		to, found := c.backend.balancer.pick(c.Client.Addr(), c.Tried, now)
+		to, found := c.backend.balancer.pick(c.clientKey(socketType), c.Tried, now)
 		if !found {
 			return noFD, noPeer
 		}
@@ -191,7 +198,7 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 }
 
 func (c *connection) route(l *loop) {
-	c.pickBackend()
+	c.pickBackend(unix.SOCK_STREAM)
 	terminatesTLS := len(c.service.Certificates) > 0
 	// If the backend has no peers, skip the handshake, which would be wasted.
 	if terminatesTLS && len(c.backend.Peers) > 0 {

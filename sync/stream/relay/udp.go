@@ -94,7 +94,7 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 			sess.end(l, result)
 			return
 		}
-		sess.pickBackend()
+		sess.pickBackend(unix.SOCK_DGRAM)
 		if !sess.connect(l) {
 			return
 		}
