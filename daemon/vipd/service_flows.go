@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/vip/conntrack"
+	"headgate/vip/election"
 	"headgate/vip/speaker"
 )
 
@@ -192,6 +193,16 @@ func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 		}
 	}
 	return "", false
+}
+
+// IsStale reports whether this host would delete a copy of the flow.
+func (s *services) IsStale(f conntrack.Flow) bool {
+	f.HasHeadgateMark = true
+	return f.Protocol == unix.IPPROTO_UDP && s.appliedState.Load().isStale(f)
+}
+
+func (s *services) flowsCopiedTo(host election.Host) bool {
+	return s.flowReplicator == nil || s.flowReplicator.HasCopiedTo(string(host))
 }
 
 func (s *services) Keys() [][]byte { return s.process.members.keys.forLabel("flows") }

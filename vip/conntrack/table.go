@@ -107,7 +107,7 @@ func encodeTCPFlag(attributeType uint16, flag byte) nfnetlink.Attributes {
 }
 
 // Add creates an established entry for a flow. It returns unix.EEXIST if another entry has the same addresses on the client's side or
-// on the backend's side.
+// on the backend's side. A full table may evict a UDP flow that is not Assured.
 func (t *Table) Add(f Flow) error {
 	const liberal = 0x08 // IP_CT_TCP_FLAG_BE_LIBERAL: skip window checks, because sequence numbers are not copied
 	var tcp nfnetlink.Attributes
@@ -117,13 +117,17 @@ func (t *Table) Add(f Flow) error {
 			encodeTCPFlag(tcpFlagsOriginal, liberal),
 			encodeTCPFlag(tcpFlagsReply, liberal)))
 	}
+	status := uint32(seenReply | confirmed)
+	if f.Assured || f.Protocol == unix.IPPROTO_TCP {
+		status |= assured
+	}
 	// The reply tuple is given as the plain reverse of the original. The kernel then rewrites it according to the two NAT attributes.
 	reply := tupleKey(f.Protocol, f.Service, f.Client)
 	return t.request(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil,
 		reply.encodeTuple(ctaReply),
 		encodeNAT(ctaDestinationNAT, f.Backend),
 		encodeNAT(ctaSourceNAT, f.Source),
-		encodeUint32(ctaStatus, seenReply|assured|confirmed), // the status bits of a connection that has carried traffic in both directions
+		encodeUint32(ctaStatus, status),
 		encodeUint32(ctaTimeout, f.TimeoutSeconds),
 		encodeUint32(ctaMark, Mark|Active),
 		tcp)
@@ -164,6 +168,14 @@ func (t *Table) Put(f Flow) error {
 
 func (t *Table) Renew(f Flow) error {
 	return t.request(msgNew, noFlags, f.Key, nil, encodeUint32(ctaTimeout, f.TimeoutSeconds))
+}
+
+// AssureCopy protects an entry with headgate's mark from eviction.
+func (t *Table) AssureCopy(k Key) error {
+	if old, found := t.Find(k); !found || !old.HasHeadgateMark || old.Assured {
+		return nil
+	}
+	return t.request(msgNew, noFlags, k, nil, encodeUint32(ctaStatus, seenReply|assured|confirmed))
 }
 
 // RecordFIN updates a TCP entry for a FIN that has passed through another host. The first FIN makes it half closed, and the second

@@ -33,6 +33,8 @@ type Edge interface {
 	// Owner returns the host that owns a VIP, and whether this host forwards the VIP's flows. This host does so if it is the owner, or
 	// was the owner until a planned move a moment ago.
 	Owner(a netip.Addr) (host string, forwardedHere bool)
+	// IsStale reports whether a flow leads to an endpoint that is gone. A host that has missed a change still sends such flows.
+	IsStale(conntrack.Flow) bool
 	// Keys returns the shared keys, of 32 bytes each. This host authenticates with the first key, and accepts any of them.
 	Keys() [][]byte
 	// Bindings returns the session affinity bindings of the VIPs that this host forwards. A binding ties a client IP to a backend.
@@ -96,6 +98,13 @@ func (rep *Replicator) NotifyTakeover() { wakeup.Send(rep.tookOver) }
 func (rep *Replicator) NotifyPortsReassigned() {
 	rep.portsReassigned.Store(true)
 	wakeup.Send(rep.flush)
+}
+
+// HasCopiedTo reports whether a host has acknowledged a snapshot of this host's flows, or there are no flows.
+func (rep *Replicator) HasCopiedTo(host string) bool {
+	hasCopied := rep.sentFlows.Load() == 0
+	rep.eachLink(func(l *link) { hasCopied = hasCopied || (l.host == host && l.status().InSync) })
+	return hasCopied
 }
 
 // Status describes the state of the replication.

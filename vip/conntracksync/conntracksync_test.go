@@ -66,9 +66,14 @@ func TestBothEndsNeedTheKey(t *testing.T) {
 	}
 }
 
-// fixedOwner reports the host named "owner" as the owner of every address. The embedded interface is nil, because the test needs no other
+// fixedOwner reports the host named "owner" as the owner of every address. The embedded interface is nil, because the tests need no other
 // method.
-type fixedOwner struct{ Edge }
+type fixedOwner struct {
+	Edge
+	removedBackend netip.AddrPort
+}
+
+func (e fixedOwner) IsStale(f conntrack.Flow) bool { return f.Backend == e.removedBackend }
 
 func (fixedOwner) Owner(netip.Addr) (host string, forwardedByThisHost bool) { return "owner", false }
 

@@ -126,6 +126,9 @@ func (r *receiver) senderOwnsAddress(f conntrack.Flow) bool {
 // Only the owner of a service address may replace or delete its entries. Other hosts may only add entries, because a host that was
 // partitioned can have outdated flows.
 func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
+	if op == opPut && r.Edge.IsStale(f) {
+		return nil
+	}
 	// opCover and opBind change no conntrack entry, so they are handled below for every kind of address.
 	if op != opCover && op != opBind && r.IsSpread(f.Service.Addr()) {
 		return r.applySpreadRecord(r.table, op, f)
@@ -147,6 +150,8 @@ func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 		if err := r.table.Add(f); !errors.Is(err, unix.EEXIST) {
 			return err
 		}
+	case opAssure:
+		return r.table.AssureCopy(f.Key)
 	case opBind:
 		r.queueBinding(f)
 	case opDelete:

@@ -44,6 +44,7 @@ type sender struct {
 	pending       map[conntrack.Key]pendingFlow // new flows that wait for minAge
 	copyExpiry    map[conntrack.Key]time.Time   // when each sent copy expires on the other hosts
 	queuedRecords []byte
+	inherited     inheritedFlows
 
 	sweepAt, snapshotAt time.Time
 	secondPurgeAt       time.Time // when purgeIfDue (spread.go) deletes closed connections a second time; zero if not scheduled
@@ -61,6 +62,7 @@ func newSender(rep *Replicator, table *conntrack.Table, events *conntrack.Events
 	return &sender{
 		Replicator: rep, table: table, events: events,
 		pending: map[conntrack.Key]pendingFlow{}, copyExpiry: map[conntrack.Key]time.Time{},
+		inherited: inheritedFlows{idleTimeout: establishedTimeout},
 	}
 }
 
@@ -81,6 +83,7 @@ func (s *sender) run(ctx context.Context) {
 			s.processEvents(minAge)
 		case <-s.tookOver:
 			s.snapshotAt = time.Now().Add(settleDelay)
+			s.inherited.noteTakeover(s.snapshotAt)
 		case <-s.connected:
 		case <-eventsReady:
 		case <-timer.C:
@@ -191,13 +194,15 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 	// and restores the long timeout afterwards. A copy that was made in between would expire while the connection is idle. So raise a timeout
 	// of about five minutes or more to at least a day.
 	const day = 24 * 60 * 60
-	const nearlyFiveMinutes = 4 * 60 // The five minutes have already begun to count down.
-	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > nearlyFiveMinutes {
+	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && timeoutOf(f) > idleForAMinute {
 		f.TimeoutSeconds = max(f.TimeoutSeconds, day)
 	}
 	f.TimeoutSeconds += uint32(copyTimeoutMargin / time.Second)
 	s.copyExpiry[f.Key] = now.Add(time.Duration(f.TimeoutSeconds) * time.Second)
 	s.queuedRecords = appendRecord(s.queuedRecords, opPut, f)
+	if f.Protocol == unix.IPPROTO_UDP && f.Assured {
+		s.queuedRecords = appendRecord(s.queuedRecords, opAssure, f)
+	}
 }
 
 func (s *sender) broadcast() {
@@ -227,10 +232,12 @@ func (s *sender) sweepIfDue(now time.Time) {
 		return
 	}
 	s.sweepAt = now.Add(sweepInterval)
-	isForwardedHere := map[netip.Addr]bool{}
+	isForwardedHere, isOwned := map[netip.Addr]bool{}, map[netip.Addr]bool{}
 	singleOwnerAddresses := slices.DeleteFunc(s.Edge.Addresses(), s.IsSpread)
 	for _, a := range singleOwnerAddresses {
-		_, isForwardedHere[a] = s.Edge.Owner(a)
+		var owner string
+		owner, isForwardedHere[a] = s.Edge.Owner(a)
+		isOwned[a] = owner == s.Host
 		if isForwardedHere[a] && isSnapshot {
 			onlyAddress := conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}}
 			s.queuedRecords = appendRecord(s.queuedRecords, opCover, onlyAddress)
@@ -243,7 +250,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 		s.resendBindings.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
 	}
-	if err := errors.Join(s.sweep(isForwardedHere, now), s.sweepSpread(newLinks, now)); err != nil {
+	if err := errors.Join(s.sweep(isForwardedHere, isOwned, now), s.sweepSpread(newLinks, now)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)
 		// An incomplete snapshot would make the receivers delete live flows. Discard it, and try again at the next sweep.
 		s.queuedRecords = nil
@@ -259,7 +266,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 	s.broadcast()
 }
 
-func (s *sender) sweep(isForwardedHere map[netip.Addr]bool, now time.Time) error {
+func (s *sender) sweep(isForwardedHere, isOwned map[netip.Addr]bool, now time.Time) error {
 	previousExpiry := s.copyExpiry
 	requiredMarkBits := conntrack.Mark | conntrack.Active
 	if s.listHalfClosed {
@@ -270,11 +277,15 @@ func (s *sender) sweep(isForwardedHere map[netip.Addr]bool, now time.Time) error
 	// Skip the listing if this host has no address. Even an empty listing takes 20 ms, because the kernel visits every hash bucket.
 	forwardsAnyAddress := slices.Contains(slices.Collect(maps.Values(isForwardedHere)), true)
 	if !forwardsAnyAddress {
+		s.inherited.endSweep(s.table, now)
 		return nil
 	}
 	keepOrRenewCopy := func(f conntrack.Flow) {
 		if !f.IsOpen() || !f.Movable() || !isForwardedHere[f.Service.Addr()] {
 			return
+		}
+		if isOwned[f.Service.Addr()] {
+			f = s.inherited.visit(f, now)
 		}
 		// To save traffic, a copy is renewed only when it has about half as much time left as the local entry.
 		minRemaining := timeoutOf(f)/2 + 2*sweepInterval
@@ -288,6 +299,7 @@ func (s *sender) sweep(isForwardedHere map[netip.Addr]bool, now time.Time) error
 	if err := s.table.List(requiredMarkBits, keepOrRenewCopy); err != nil {
 		return err
 	}
+	defer s.inherited.endSweep(s.table, now)
 	for key := range previousExpiry {
 		if _, listed := s.copyExpiry[key]; listed || !isForwardedHere[key.Service.Addr()] {
 			continue

@@ -27,11 +27,18 @@ type sweepLab struct {
 	socket  *nfnetlink.Socket // edits the conntrack table without the sender's knowledge
 	now     time.Time
 	ownsVIP bool
+
+	hasJustHandedOver bool
 }
 
 func (*sweepLab) Addresses() []netip.Addr { return []netip.Addr{flowFrom(0).Service.Addr()} }
 
-func (l *sweepLab) Owner(netip.Addr) (string, bool) { return "owner", l.ownsVIP }
+func (l *sweepLab) Owner(netip.Addr) (string, bool) {
+	if l.ownsVIP {
+		return "owner", true
+	}
+	return "other", l.hasJustHandedOver
+}
 
 func flowFrom(port uint16) conntrack.Flow {
 	service := netip.MustParseAddrPort("192.0.2.100:80")
@@ -57,7 +64,7 @@ func newSweepLab(t *testing.T) *sweepLab {
 		return err
 	}))
 	t.Cleanup(l.socket.Close)
-	replicator := New(Config{Edge: l})
+	replicator := New(Config{Edge: l, Host: "owner"})
 	replicator.links["other"] = l.link
 	l.sender = newSender(replicator, table, nil) // without conntrack events, the sender finds flows only by sweeping
 	return l

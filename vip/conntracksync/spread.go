@@ -27,8 +27,10 @@ import (
 const (
 	// spreadLifetime is the timeout of a TCP connection's entries. They are renewed after half of it, so a connection may be idle for a day.
 	spreadLifetime = 48 * time.Hour
-	// unacknowledgedTimeout is the timeout that the kernel gives a connection of which it sees only one direction.
+	// unacknowledgedTimeout is the timeout that the kernel gives a connection with data whose acknowledgment it has not seen.
 	unacknowledgedTimeout = 5 * time.Minute
+	// idleForAMinute is what remains of that timeout after a minute without packets.
+	idleForAMinute = unacknowledgedTimeout - time.Minute
 	// timeoutTolerance allows for the rounding of timeouts, and for the time that listing the table takes.
 	timeoutTolerance = 3 * time.Second
 )
@@ -109,6 +111,7 @@ func (rep *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conn
 		if alreadyLastsAsLong {
 			return nil
 		}
+		f.Assured = true // Only long-lived UDP flows of a spread address are copied.
 		err := table.Put(f)
 		if err == nil {
 			rep.spreadFlows.markOpen(f, now)
@@ -316,7 +319,7 @@ func copyRenewalThreshold(f conntrack.Flow) time.Duration {
 
 func localRenewalThreshold(f conntrack.Flow) time.Duration {
 	if f.Protocol == unix.IPPROTO_TCP {
-		return unacknowledgedTimeout - time.Minute // With this much time left, the connection has been idle for a minute.
+		return idleForAMinute
 	}
 	return time.Minute
 }

@@ -20,6 +20,8 @@ const (
 
 	opPut    = 'P'
 	opDelete = 'D'
+	// opAssure follows the opPut of a long-lived UDP flow of an address with one owner.
+	opAssure = 'A'
 	// opFIN and opClosed are only for spread addresses. opFIN tells the flow's home that the sender has seen the first FIN, and opClosed
 	// that the connection has ended.
 	opFIN    = 'F'

@@ -1,0 +1,54 @@
+package conntracksync
+
+import (
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/vip/conntrack"
+)
+
+func udpFlowFrom(port uint16) conntrack.Flow {
+	f := flowFrom(port)
+	f.Protocol, f.TimeoutSeconds = unix.IPPROTO_UDP, 30
+	return f
+}
+
+// copyTo sends a snapshot of the owner's flows to the standby.
+func (l *sweepLab) copyTo(standby *sweepLab, edge fixedOwner) {
+	l.link.queue = nil
+	l.now = l.now.Add(2 * snapshotInterval)
+	l.sender.sweepIfDue(l.now)
+	r := &receiver{Replicator: New(Config{Edge: edge}), senderHost: "owner", table: standby.sender.table}
+	for record := range slices.Chunk(l.link.queue, recordBytes) {
+		l.must(r.applyRecord(parseRecord((*[recordBytes]byte)(record))))
+	}
+}
+
+// A full table evicts only entries that are not assured.
+func TestAUDPCopyIsAssuredOnlyIfItsOriginalIs(t *testing.T) {
+	owner, standby := newSweepLab(t), newSweepLab(t)
+	f := udpFlowFrom(1)
+	owner.must(owner.sender.table.Add(f))
+	for _, isLongLived := range []bool{false, true} {
+		if isLongLived {
+			owner.must(owner.sender.table.AssureCopy(f.Key))
+		}
+		owner.copyTo(standby, fixedOwner{})
+		if got, found := standby.sender.table.Find(f.Key); !found || got.Assured != isLongLived {
+			t.Errorf("got the copy %+v, want one with Assured = %t", got, isLongLived)
+		}
+	}
+}
+
+// An owner that has missed a rollout still has flows to the removed pod.
+func TestAFlowToARemovedPodIsNotCopied(t *testing.T) {
+	owner, standby := newSweepLab(t), newSweepLab(t)
+	f := udpFlowFrom(1)
+	owner.must(owner.sender.table.Add(f))
+	owner.copyTo(standby, fixedOwner{removedBackend: f.Backend})
+	if got, found := standby.sender.table.Find(f.Key); found {
+		t.Errorf("the standby has stored %+v", got)
+	}
+}
