@@ -97,7 +97,7 @@ type VIP struct {
 	// routing state is newer. If false, VIPs move only when a host or proxy dies, by priority, or on your command.
 	MoveByGrade bool `mapstructure:"moveByGrade" default:"true" change:"restart of headgate-vip"`
 
-	// How long open connections continue through the old owner after a planned move, if the kernel supports it; 0s: they are cut.
+	// How long open connections continue through the old owner after a move, if the kernel supports it; 0s: they are cut.
 	KeepFlows Duration `mapstructure:"keepFlows" default:"300s" range:"0s–24h" change:"restart of headgate-vip"`
 
 	// Port on which the hosts replicate the connection state of TCP and UDP services (over TCP) and, with BGP, tunnel packets to each

@@ -56,7 +56,7 @@ type Status struct {
 	RoutesOnly bool `json:"routesOnly,omitempty"`
 }
 
-// Flow describes a VIP whose old connections are still being served after a planned move. The new owner forwards their packets (role
+// Flow describes a VIP whose old connections are still being served after a move. The new owner forwards their packets (role
 // "forwarding") to the previous owner, which keeps serving them (role "keeping").
 type Flow struct {
 	VIP   string    `json:"vip"`

@@ -120,7 +120,7 @@ func hostMetrics() metric.Table[vipclient.Status] {
 func connectionMetrics() metric.Table[vipclient.Status] {
 	return metric.Table[vipclient.Status]{
 		metric.GaugeVec("headgate_vip_kept_flows",
-			"VIPs whose open connections continue after a planned move, by role (forwarding, keeping).",
+			"VIPs whose open connections continue after a move, by role (forwarding, keeping).",
 			[]string{"role"}, func(s vipclient.Status, emit metric.Emit) {
 				vipsByRole := map[string]float64{"forwarding": 0, "keeping": 0}
 				for _, movedVIP := range s.Flows {

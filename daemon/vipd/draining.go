@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync"
@@ -23,7 +22,7 @@ import (
 	"headgate/vip/speaker"
 )
 
-// drainer keeps TCP connections alive when a virtual IP (VIP) is moved to another host on purpose. Suppose that a VIP moves from host A to
+// drainer keeps TCP connections alive when a virtual IP (VIP) moves to another host. Suppose that a VIP moves from host A to
 // host B. A keeps the address on its loopback interface, so that its open connections stay valid. Their packets now arrive at B, which has
 // no socket for them, and forwards them to A.
 //
@@ -31,7 +30,7 @@ import (
 // the next, until the packet finds its socket. A ring is not possible if a member runs a release that is too old for it, or if there are
 // more than drain.MaxHosts hosts. Each owner then forwards only to the previous owner, which makes a chain: C forwards to B, and B to A.
 //
-// A planned move is called a "handover". To "drain" a VIP means to keep serving its old connections after a handover.
+// To "drain" a VIP means to keep serving its old connections after a move.
 //
 // The speaker refers to a VIP by name, because one VIP may consist of many addresses.
 type drainer struct {
@@ -49,8 +48,8 @@ type drainer struct {
 	// These maps are keyed by VIP name. Only the speaker's goroutine uses them.
 	ringMembers map[string][]speaker.Holder // the other hosts that may have connections; nil if there is no ring
 	nextHops    map[string]nextHop
-	// takeoverIDs has a random ID for the latest handover to this host. The kernel records that ID with each new connection. A connection
-	// with the current ID has begun after the handover, so it is certainly this host's own.
+	// takeoverIDs has a random ID for the latest move to this host. The kernel records that ID with each new connection. A connection
+	// with the current ID has begun after the move, so it is certainly this host's own.
 	takeoverIDs map[string]uint32
 
 	mu    sync.Mutex // guards owned
@@ -63,16 +62,10 @@ type drainer struct {
 // drainFamily is an IP family. The kernel may support draining for only one of the two.
 type drainFamily struct{ ipv6 bool }
 
-// nextHop is the host to which this host forwards the packets that belong to none of its own connections.
-type nextHop struct {
-	host      election.Host
-	ring      drain.Ring
-	updatedAt time.Time
-}
-
 // forwardUpdate tells the kernel where to forward a VIP's packets. A newer update for the same VIP supersedes it.
 type forwardUpdate struct {
 	vip      string
+	stop     bool // ends the forwarding
 	targets  []netip.Addr
 	ring     drain.Ring
 	until    time.Time
@@ -81,10 +74,6 @@ type forwardUpdate struct {
 
 // maxQueued is the capacity of the update queue. If it is full, the speaker's goroutine applies the update itself.
 const maxQueued = 16
-
-// crashGrace is how long packets are forwarded to a host whose VIP process has crashed, so that its nginx can finish its requests. That
-// host keeps the address for the same time. The time is short, because nginx may have died there too.
-const crashGrace = 2 * time.Second
 
 var errNoAddress = errors.New("the old owner reported no address in a network of this host")
 
@@ -120,7 +109,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger) *drai
 	}
 	kernelDrainer, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: c.OnLinkVIPs().Interfaces(), Log: log})
 	if err != nil {
-		log.Warn("connections are cut by planned moves", "err", err)
+		log.Warn("connections are cut by moves", "err", err)
 		d.whyUnavailable[drainFamily{ipv6: false}] = err.Error()
 		d.whyUnavailable[drainFamily{ipv6: true}] = err.Error()
 		return d
@@ -138,7 +127,7 @@ func (d *drainer) checkKernelSupport() {
 		}
 		if err := d.kernel.Available(d.configured.allAddresses[i]); err != nil {
 			d.whyUnavailable[drainFamily{ipv6: ipv6}] = err.Error()
-			d.log.Warn("connections are cut by planned moves to this host", "ipv6", ipv6, "err", err)
+			d.log.Warn("connections are cut by moves to this host", "ipv6", ipv6, "err", err)
 		}
 	}
 }
@@ -171,85 +160,6 @@ func distinctValues(names map[string]string) []string {
 	return slices.Compact(list)
 }
 
-// onTransition runs in the speaker's goroutine, because the kernel must be ready before the addresses are announced or removed.
-func (d *drainer) onTransition(transition speaker.Transition) {
-	now := time.Now()
-	d.mu.Lock()
-	d.owned[transition.VIP] = transition.To == speaker.Active
-	d.mu.Unlock()
-	delete(d.takeoverIDs, transition.VIP)
-	if transition.To == speaker.Active && transition.Reason == speaker.HandedOver {
-		d.takeoverIDs[transition.VIP] = rand.Uint32() | 1 // only needs to be new and nonzero
-	}
-	if d.kernel == nil || len(d.addresses(transition.VIP)) == 0 {
-		return
-	}
-	if transition.Reason != speaker.HandedOver {
-		d.onUnplannedTransition(transition, now)
-		return
-	}
-	if transition.From == speaker.Active {
-		d.onHandoverFromThisHost(transition.VIP, now)
-		return
-	}
-	d.onHandoverToThisHost(transition.VIP, transition.Member)
-}
-
-func (d *drainer) onHandoverFromThisHost(vip string, now time.Time) {
-	if err := d.kernel.Keep(d.addresses(vip), now.Add(d.keepDuration)); err != nil {
-		d.log.Warn("open connections may not survive the move", "vip", vip, "err", err)
-	}
-	// In a ring, the old owner must forward packets too. In a chain, only the new owner has to change its forwarding.
-	if d.hasRing(vip) {
-		d.forwardToNextInRing(vip, d.applyAsync)
-	}
-}
-
-func (d *drainer) onHandoverToThisHost(vip string, previousOwner election.Host) {
-	if d.hasRing(vip) {
-		d.forwardToNextInRing(vip, d.applyNow)
-		return
-	}
-	chain := drain.Ring{TakeoverID: d.takeoverIDs[vip]} // A Ring without hosts describes a chain.
-	d.forward(vip, previousOwner, chain, d.applyNow)
-}
-
-func (d *drainer) onUnplannedTransition(transition speaker.Transition, now time.Time) {
-	vip := transition.VIP
-	if transition.Reason == speaker.OwnerCrashed {
-		// Only the VIP process of the old owner has crashed, so its nginx may still be finishing requests. Forward to that host for a short
-		// time. Any earlier forwarding expires on its own, and the crashed host rejoins the ring after its restart.
-		delete(d.nextHops, vip)
-		d.forwardToCrashedOwner(forwardUpdate{
-			vip: vip, targets: d.addressesOf(string(transition.Member)), until: now.Add(min(d.keepDuration, crashGrace)),
-		})
-		return
-	}
-	if transition.To == speaker.Active && d.hasRing(vip) {
-		d.forwardToNextInRing(vip, d.applyAsync)
-	}
-}
-
-// setRingMembers runs in the speaker's goroutine.
-func (d *drainer) setRingMembers(vip string, otherHosts []speaker.Holder) {
-	d.ringMembers[vip] = otherHosts
-	// If this host still owns the VIP while another host claims it too, a handover is in progress. onTransition will run next and update the
-	// ring, so nothing needs to be done here.
-	beingTakenOver := d.owns(vip) && slices.ContainsFunc(otherHosts, func(h speaker.Holder) bool { return h.Owner })
-	if beingTakenOver || d.kernel == nil {
-		return
-	}
-	if d.hasRing(vip) && d.ownsOrDrains(vip) {
-		d.forwardToNextInRing(vip, d.applyAsync)
-	}
-}
-
-func (d *drainer) hasRing(vip string) bool {
-	otherHosts := d.ringMembers[vip]
-	ringSize := len(otherHosts) + 1 // includes this host
-	return otherHosts != nil && ringSize <= drain.MaxHosts
-}
-
 func (d *drainer) ownsOrDrains(vip string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -266,65 +176,13 @@ func (d *drainer) owns(vip string) bool {
 	return d.owned[vip]
 }
 
-func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
-	otherHosts := d.ringMembers[vip]
-	if next := speaker.NextInRing(d.host, otherHosts); next != "" {
-		ring := drain.Ring{
-			Hosts:      len(otherHosts) + 1,
-			Copies:     d.canSendCopies(vip),
-			TakeoverID: d.takeoverIDs[vip],
-		}
-		d.forward(vip, next, ring, apply)
-		return
-	}
-	// No other host is left in the ring. Keep forwarding to the former next hop for a short time, in case that host returns. After that,
-	// packets of unknown connections get a reset.
-	if formerHop := d.nextHops[vip]; formerHop.host != "" {
-		delete(d.nextHops, vip)
-		formerHop.ring.Copies = false // That host may still consider itself the owner, which makes copies unsafe; see canSendCopies.
-		apply(forwardUpdate{
-			vip: vip, targets: d.addressesOf(string(formerHop.host)), ring: formerHop.ring, until: time.Now().Add(min(d.keepDuration, crashGrace)),
-		})
-	}
-}
-
-// canSendCopies reports whether copies of packets may be sent around the ring.
-//
-// A host with a socket in TIME_WAIT cannot tell whether a packet belongs to that socket, or to a newer connection on another host. So it
-// processes the packet, and also forwards a copy, which it marks as such.
-//
-// During a handover, two hosts consider themselves the owner. The old owner does not recognize the mark yet, and would respond to a copy
-// with a reset. So copies are safe only while there is at most one owner.
-func (d *drainer) canSendCopies(vip string) bool {
-	owners := 0
-	for _, h := range d.ringMembers[vip] {
-		if h.Owner {
-			owners++
-		}
-	}
-	if d.owns(vip) {
-		owners++
-	}
-	return owners <= 1
-}
-
-// forwardToCrashedOwner applies the update immediately if the VIP has no forwarding yet, which takes 0.5 ms per IP family.
-// Replacing existing forwarding takes 15 ms, so that is done in the background, to avoid delaying the failover.
-func (d *drainer) forwardToCrashedOwner(update forwardUpdate) {
-	if d.kernel.Forwards(d.addresses(update.vip)) {
-		d.applyAsync(update)
-		return
-	}
-	d.applyNow(update)
-}
-
 // applyAsync queues an update for the goroutine of run, so that the update delays neither clients nor other hosts.
 func (d *drainer) applyAsync(update forwardUpdate) {
 	update.sequence = d.nextSequence(update.vip)
 	select {
 	case d.queue <- update:
 	default:
-		d.applyToKernel(update)
+		d.applyQueued(update)
 	}
 }
 
@@ -341,21 +199,14 @@ func (d *drainer) nextSequence(vip string) int {
 	return d.lastSequence[vip]
 }
 
-// An update that has just been made is not repeated, because a VIP can consist of a thousand addresses.
-func (d *drainer) forward(vip string, to election.Host, ring drain.Ring, apply func(forwardUpdate)) {
-	const recent = time.Second
-	next := nextHop{host: to, ring: ring, updatedAt: time.Now()}
-	before := d.nextHops[vip]
-	isUnchanged := before.host == to && before.ring == ring
-	if isUnchanged && next.updatedAt.Sub(before.updatedAt) < min(recent, d.keepDuration/2) {
-		return
-	}
-	d.nextHops[vip] = next
-	apply(forwardUpdate{vip: vip, targets: d.addressesOf(string(to)), ring: ring, until: next.updatedAt.Add(d.keepDuration)})
-}
-
 func (d *drainer) applyToKernel(update forwardUpdate) {
 	vipAddresses := d.addresses(update.vip)
+	if update.stop {
+		if err := d.kernel.StopForwarding(vipAddresses); err != nil {
+			d.log.Warn("clients of lost connections may wait instead of getting a reset", "vip", update.vip, "err", err)
+		}
+		return
+	}
 	for _, ipv6 := range []bool{false, true} {
 		inFamily := slices.DeleteFunc(slices.Clone(vipAddresses), func(a netip.Addr) bool { return a.Is6() != ipv6 })
 		if len(inFamily) == 0 || d.whyUnavailable[drainFamily{ipv6: ipv6}] != "" {
@@ -468,7 +319,7 @@ func (d *drainer) drainDeadlines() map[string]time.Time {
 	return deadlines
 }
 
-// drainDuration returns how long this host stays in the ring after a planned move, or 0 if it cannot drain.
+// drainDuration returns how long this host stays in the ring after a move, or 0 if it cannot drain.
 func (d *drainer) drainDuration() time.Duration {
 	if d.kernel == nil || len(d.whyUnavailable) > 0 {
 		return 0
@@ -477,7 +328,7 @@ func (d *drainer) drainDuration() time.Duration {
 }
 
 // drainAfterCrash lets nginx finish its current requests after the VIP process has died, by keeping this host's VIPs on the loopback
-// interface for crashGrace. It must run before the addresses are removed from their interfaces.
+// interface for speaker.CrashGrace. It must run before the addresses are removed from their interfaces.
 func drainAfterCrash(c config.Config, log *slog.Logger) error {
 	paths := vipclient.PathsOf(c)
 	if c.VIP.KeepFlows == 0 || len(c.Gossip.Peers) == 0 {
@@ -501,5 +352,5 @@ func drainAfterCrash(c config.Config, log *slog.Logger) error {
 	for _, a := range held {
 		vips = append(vips, a.IP)
 	}
-	return kernelDrainer.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), crashGrace)))
+	return kernelDrainer.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), speaker.CrashGrace)))
 }

@@ -31,6 +31,7 @@ type members struct {
 	detector          *heartbeat.Detector
 	keys              keys
 	heartbeatPort     uint16
+	expected          int // the number of other hosts in gossip.members
 	events            chan speaker.MemberEvent
 	history           *memberHistory
 	log               *slog.Logger
@@ -53,7 +54,7 @@ type member struct {
 	lacksHook bool // its metadata says that it has no vip.hook; false while that is unknown
 }
 
-// forgetAfter is how long a host is remembered after gossip has lost it. A host that still sends heartbeats is never forgotten.
+// forgetAfter is how long a host is remembered after gossip has lost it, unless it must be monitored further.
 const forgetAfter = 10 * time.Minute
 
 // metadataPrefix begins a host's gossip metadata, which is a short text that gossip delivers to all other hosts. An example is
@@ -158,7 +159,7 @@ func (m *members) updateKnownHosts(now time.Time) (hosts []heartbeat.Member, for
 	}
 	for name, entry := range m.known {
 		lostLongAgo := !entry.lostAt.IsZero() && now.Sub(entry.lostAt) > forgetAfter
-		if lostLongAgo && !m.isAlive(name) {
+		if lostLongAgo && !mustMonitor(name, m.detector.Status(), m.expected) {
 			delete(m.known, name)
 			forgotten = append(forgotten, name)
 		}
@@ -186,8 +187,20 @@ func (m *members) syncDetector(ctx context.Context) {
 	}
 }
 
-func (m *members) isAlive(name string) bool {
-	return slices.ContainsFunc(m.detector.Status(), func(s heartbeat.MemberStatus) bool { return s.Host == name && s.Verdict == heartbeat.Up })
+// mustMonitor reports whether a host sends heartbeats, or may be the one that the group is missing. Such a host may own the VIPs behind a
+// partition. When that heals, its heartbeats arrive at once, whereas gossip needs seconds to find it again.
+func mustMonitor(name string, hosts []heartbeat.MemberStatus, expected int) bool {
+	alive := 0
+	var verdict heartbeat.Kind
+	for _, h := range hosts {
+		if h.Verdict == heartbeat.Up {
+			alive++
+		}
+		if h.Host == name {
+			verdict = h.Verdict
+		}
+	}
+	return verdict == heartbeat.Up || (verdict == heartbeat.Silent && alive < expected)
 }
 
 func (m *members) forwardEvent(ctx context.Context, e heartbeat.Event) {

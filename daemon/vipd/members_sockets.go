@@ -31,7 +31,7 @@ func openMembers(c config.Config, host string, secrets []gossip.Secret, log *slo
 	}
 	paths := vipclient.PathsOf(c)
 	m := &members{
-		localHost: local, log: log.With("component", "members"), known: map[string]member{},
+		localHost: local, log: log.With("component", "members"), known: map[string]member{}, expected: c.Gossip.CountOtherMembers(host),
 		events: make(chan speaker.MemberEvent), metadataChanged: make(chan struct{}, 1),
 	}
 	var err error

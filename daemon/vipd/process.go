@@ -192,9 +192,11 @@ func (p *Process) openSpeaker() error {
 	if drained {
 		p.log.Info("this host is drained, as before the restart: 'headgate undrain' ends that")
 	}
+	timing := p.speakerTiming()
+	p.kernel.longLifetime = timing.LongLifetime
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: election.Host(p.host), ExpectedMembers: p.expectedMembers(), Draining: drained,
-		Timing: speaker.Timing{LongLifetime: longLifetime},
+		Timing: timing,
 
 		VIPs:          p.routers.configuredVIPs,
 		AddressGroups: p.services.placementInSpeaker.groups,
@@ -206,6 +208,8 @@ func (p *Process) openSpeaker() error {
 		DrainTime:       p.drainer.drainDuration(),
 		DrainDeadlines:  p.drainer.drainDeadlines(),
 		OnHoldersChange: p.drainer.setRingMembers,
+		FlowsCopiedTo:   p.services.flowsCopiedTo,
+		OnConflictWon:   p.onConflictWon,
 		Routers:         p.routers,
 		RoutersChanged:  p.routers.changed,
 		OnServersChange: p.onServersChanged,
@@ -214,6 +218,14 @@ func (p *Process) openSpeaker() error {
 		KernelChanged: p.kernel.addresses.Changes(),
 	})
 	return err
+}
+
+func (p *Process) speakerTiming() speaker.Timing {
+	timing := speaker.Timing{ProxyDetection: time.Duration(p.config.VIP.ProxyTimeout)}
+	if p.members != nil {
+		timing.Detection = p.members.detector.Timeout()
+	}
+	return timing.WithDefaults()
 }
 
 func (p *Process) expectedMembers() int {
@@ -243,6 +255,17 @@ func (p *Process) onTransition(t speaker.Transition) {
 	realtime.Yield()
 	p.drainer.onTransition(t)
 	if p.services != nil && p.services.flowReplicator != nil && t.To == speaker.Active {
+		p.services.flowReplicator.NotifyTakeover()
+	}
+}
+
+// onConflictWon repeats the work of a takeover, because the other owner has had the VIP's traffic and has run its hook.
+func (p *Process) onConflictWon(vip string) {
+	if p.floating != nil {
+		p.floating.assigner.Take(vip)
+	}
+	p.drainer.attract(vip)
+	if p.services.flowReplicator != nil {
 		p.services.flowReplicator.NotifyTakeover()
 	}
 }

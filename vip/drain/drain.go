@@ -1,4 +1,4 @@
-// Package drain keeps established TCP connections alive after a planned move of a virtual IP address (VIP) between hosts. On the new owner,
+// Package drain keeps established TCP connections alive after a move of a virtual IP address (VIP) between hosts. On the new owner,
 // nftables forwards packets without a local socket to the old owner. The old owner keeps the VIP on its loopback interface, and responds to
 // the clients directly. All kernel state expires by itself.
 //
@@ -168,11 +168,10 @@ type Ring struct {
 	// Set Copies only if all hosts except the owner have called Keep. Keep installs the rules that recognize the mark. A host without those
 	// rules would respond to a copy with a TCP reset.
 	Copies bool
-	// TakeoverID avoids needless copies. It numbers the planned moves of the VIPs to this host, such as a handover before maintenance. The
-	// host records each new connection under the current number. Such a connection began here after the move, so no other host can have it,
-	// and its packets need no copy.
+	// TakeoverID avoids needless copies. It numbers the moves of the VIPs to this host. The host records each new connection under the
+	// current number. Such a connection began here after the move, so no other host can have it, and its packets need no copy.
 	//
-	// TakeoverID is 0 if this host does not own the VIPs, or did not receive them from another host.
+	// TakeoverID is 0 if this host does not own the VIPs, or has not recorded all connections that are being opened.
 	TakeoverID uint32
 }
 
@@ -483,17 +482,33 @@ func (d *Drainer) syncLoopback() error {
 	return d.loopbackAddresses.Apply(desired)
 }
 
+// StopForwarding makes this host process all packets of the VIPs itself.
+func (d *Drainer) StopForwarding(vips []netip.Addr) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.stopForwarding(vips)
+}
+
 func (d *Drainer) stopForwarding(vips []netip.Addr) error {
 	var errs []error
 	for _, fam := range families() {
-		targets := d.activeTargets(fam)
-		before := len(targets)
+		remaining, stopped := d.activeTargets(fam), map[netip.Addr]target{}
 		for _, vip := range vips {
-			delete(targets, vip.Unmap())
+			if t, found := remaining[vip.Unmap()]; found {
+				stopped[vip.Unmap()] = t
+				delete(remaining, vip.Unmap())
+			}
 		}
-		if len(targets) < before {
-			errs = append(errs, d.rewriteTable(fam, targets))
+		if len(stopped) == 0 {
+			continue
 		}
+		// Rewriting the table is slower, and forgets the connections that were opened. It also removes a table that has become empty.
+		isStillNeeded := len(remaining)+len(d.desiredKeptElements(fam)) > 0
+		if !isStillNeeded || fam.replaceTargets(&d.nftSocket, stopped, nil, time.Now()) != nil {
+			errs = append(errs, d.rewriteTable(fam, remaining))
+			continue
+		}
+		maps.DeleteFunc(d.targetsByVIP, func(vip netip.Addr, _ target) bool { _, isStopped := stopped[vip]; return isStopped })
 	}
 	return errors.Join(errs...)
 }

@@ -81,10 +81,3 @@ func (d *Drainer) KeptUntil(vip netip.Addr) time.Time {
 	defer d.mu.Unlock()
 	return d.loopbackDeadlines[vip]
 }
-
-func (d *Drainer) Forwards(vips []netip.Addr) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	now := time.Now()
-	return slices.ContainsFunc(vips, func(vip netip.Addr) bool { return d.targetsByVIP[vip].until.After(now) })
-}

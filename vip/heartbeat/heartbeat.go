@@ -249,6 +249,9 @@ func (d *Detector) Events() <-chan Event { return d.events }
 // Interval is the time between two heartbeats, with the default applied.
 func (d *Detector) Interval() time.Duration { return d.cfg.Interval }
 
+// Timeout returns the time without any packet after which a member is Silent.
+func (d *Detector) Timeout() time.Duration { return time.Duration(d.cfg.Misses) * d.cfg.Interval }
+
 func (d *Detector) Status() []MemberStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -7,6 +7,7 @@ type announcements struct {
 	series         []time.Time
 	contestedUntil time.Time // Until then, another kernel may respond too. It never moves backwards while this host owns the VIP.
 	defendAt       time.Time // when to respond to a conflicting announcement; zero if there is none
+	quietUntil     time.Time // Until then, all announcements are held back.
 	last           time.Time
 }
 
@@ -45,20 +46,20 @@ func (a *announcements) markContested(now time.Time, d time.Duration) {
 	}
 }
 
-// takeDue reports whether to announce now. If so, it updates the schedule as if the announcement had been sent.
-func (a *announcements) takeDue(now time.Time) bool {
-	defenseDue := !a.defendAt.IsZero() && !now.Before(a.defendAt)
-	repeatDue := !now.Before(a.nextPeriodic(now))
-	due := defenseDue || repeatDue
+func (a *announcements) keepQuiet(now time.Time, d time.Duration) {
+	a.quietUntil = later(a.quietUntil, now.Add(d))
+}
+
+func (a *announcements) endQuiet() { a.quietUntil = time.Time{} }
+
+func (a *announcements) isDue(now time.Time) bool { return !now.Before(a.next(now)) }
+
+func (a *announcements) markSent(now time.Time) {
 	for len(a.series) > 0 && !now.Before(a.series[0]) {
 		a.series = a.series[1:]
-		due = true
 	}
-	if due {
-		a.defendAt = time.Time{}
-		a.last = now
-	}
-	return due
+	a.defendAt = time.Time{}
+	a.last = now
 }
 
 // nextPeriodic returns the time of the next periodic announcement.
@@ -78,5 +79,5 @@ func (a *announcements) next(now time.Time) time.Time {
 	if !a.defendAt.IsZero() && a.defendAt.Before(next) {
 		next = a.defendAt
 	}
-	return next
+	return later(next, a.quietUntil)
 }

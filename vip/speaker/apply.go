@@ -28,8 +28,8 @@ func (m *machine) applyIfNeeded(now time.Time) bool {
 	lifetime := m.wantedLifetime()
 	isFirstAttempt := m.triedAddresses == nil
 	changed := isFirstAttempt || !sameAddresses(desired, m.triedAddresses) || lifetime != m.triedLifetime
-	// The kernel removes an address at the end of its lifetime, so the addresses need regular refreshes. nextWakeup schedules one after 1/6 of
-	// the lifetime. If the machine happens to run anyway after 1/7, it refreshes at once, and saves that wake-up.
+	// The kernel removes an address at the end of its lifetime, so the addresses need regular refreshes. nextWakeup schedules one after 1/8 of
+	// the lifetime. If the machine happens to run anyway after 1/9, it refreshes at once, and saves that wake-up.
 	refreshAt := m.appliedAt.Add(lifetime / (refreshesPerLifetime + 1))
 	refreshDue := len(desired) > 0 && !now.Before(refreshAt)
 	// Another program may have changed the addresses. That only needs a repair if one of ours is really missing.
@@ -54,7 +54,7 @@ func (m *machine) applyIfNeeded(now time.Time) bool {
 }
 
 // refreshesPerLifetime is the minimum number of refreshes within the lifetime of an address.
-const refreshesPerLifetime = 6
+const refreshesPerLifetime = 8
 
 // The result is cached until a VIP is gained or lost, because it may hold a thousand addresses and is needed for every event.
 func (m *machine) desiredAddresses() []Address {
@@ -348,6 +348,9 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 		wakeIfUpcoming(m.started.Add(healthTimeout))
 	}
 	wakeIfUpcoming(m.stallGraceUntil)
+	for _, peer := range m.members {
+		wakeIfUpcoming(peer.holdUntil)
+	}
 	// The addresses must be refreshed before they expire.
 	if len(m.triedAddresses) > 0 {
 		refreshAt := m.appliedAt.Add(m.appliedLifetime / refreshesPerLifetime)
@@ -361,7 +364,9 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 			wakeIfUpcoming(at)
 		}
 		if vip.isActiveOnLink() {
-			wakeBy(vip.announcements.next(now))
+			if !vip.rivals.check.awaitsResult() { // Its result causes a step.
+				wakeBy(vip.announcements.next(now))
+			}
 			wakeBy(vip.rivals.probeAt)
 		}
 		if vip.state == Backup && vip.takeover.unownedSince.isRunning() {

@@ -21,6 +21,14 @@ func (m *machine) startProbe(vip *vipState) runningProbe {
 	return runningProbe{token: m.lastProbeToken}
 }
 
+// startCheck probes only the first address, because all addresses of a VIP move together.
+func (m *machine) startCheck(vip *vipState) runningProbe {
+	m.lastProbeToken++
+	first := vip.Addresses[:min(1, len(vip.Addresses))]
+	m.launchProbe(probe{token: m.lastProbeToken, vip: vip.id, addresses: first, timeout: checkTimeout})
+	return runningProbe{token: m.lastProbeToken}
+}
+
 func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 	for _, vip := range m.vipStates {
 		if vip.id != result.vip {
@@ -37,6 +45,8 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 		case vip.rivals.probe.token == result.token:
 			vip.rivals.endProbe()
 			m.handleRivalProbe(vip, now, result)
+		case vip.rivals.check.token == result.token:
+			m.handleCheck(vip, now, m.otherResponder(result))
 		}
 	}
 }
@@ -168,15 +178,19 @@ func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAdd
 		m.logConflict(vip, now, peer)
 	}
 	vip.announcements.defend(now)
-	if fromLiveMember {
-		return // The heartbeats resolve the conflict.
+	switch {
+	case fromLiveMember && !vip.rivals.hasSecondOwner():
+		// If this host has been paused unawares, the member's claim is about to arrive.
+		vip.announcements.keepQuiet(now, defenseGap)
+	case fromLiveMember && now.Sub(vip.rivals.secondOwnerSince) > noticeWithin:
+		vip.announcements.endQuiet()
+	case fromLiveMember:
+	case peer != nil && peer.isSilent():
+		m.noteSilentRival(vip, now)
+	case peer != nil || !m.proxyHealthFor(vip).Ready: // A host that can serve never gives way to an unknown machine.
+		vip.announcements.markContested(now, conflictAnnounceFor)
+		vip.rivals.scheduleProbe(later(now, vip.announcements.last.Add(rivalProbeDelay)))
 	}
-	if peer == nil && m.proxyHealthFor(vip).Ready {
-		return // This host's proxy is ready, so the host "can serve". Such a host never gives way to an unknown machine.
-	}
-	// The sender is a silent member, or it is an unknown machine and this host cannot serve. A probe decides whether this host gives way.
-	vip.announcements.markContested(now, conflictAnnounceFor) // repeat the announcements until one host gives way, in case frames are lost
-	vip.rivals.scheduleProbe(later(now, vip.announcements.last.Add(rivalProbeDelay)))
 }
 
 func (m *machine) hasNewerClaim(vip *vipState, peer *member) bool {
@@ -197,8 +211,7 @@ func (m *machine) logConflict(vip *vipState, now time.Time, peer *member) {
 }
 
 // handleRivalProbe handles the result of the probe that checks whether another machine responds for a VIP that this host owns. That happens
-// if two members get no heartbeats from each other. The better-ranked member then keeps the VIP. The other member gives the VIP up, and
-// keeps probing until the responses stop.
+// if two members get no heartbeats from each other. The loser gives the VIP up, and keeps probing until the responses stop.
 func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeResult) {
 	rivalMAC := m.otherResponder(result)
 	if vip.state != Active || rivalMAC == nil {
@@ -215,7 +228,10 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	vip.conflicts.add(rivalMAC)
 	m.logConflict(vip, now, peer)
 	vip.announcements.markContested(now, contestedAnnounceInterval)
-	if m.winsConflict(vip, peer) {
+	if m.winsWithoutHeartbeats(vip, peer, now) {
+		if peer != nil && peer.isSilent() {
+			m.noteSilentRival(vip, now)
+		}
 		return
 	}
 	c := stateChange{to: Backup, reason: RivalAnswers, detail: macString(rivalMAC)}
@@ -224,22 +240,6 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	}
 	m.giveUp(vip, now, c)
 	vip.takeover.noteLostTo(now, rivalMAC)
-}
-
-// winsConflict reports whether this host keeps a VIP for which another machine responds:
-//   - Against a member that is configured for the VIP, this host keeps it only if it can serve and has the better rank.
-//   - Against an unknown machine (peer is nil), this host keeps it as long as it can serve. If it cannot, it gives way, because the
-//     machine may be a member whose heartbeats have never arrived.
-func (m *machine) winsConflict(vip *vipState, peer *member) bool {
-	if peer == nil {
-		return m.proxyHealthFor(vip).Ready
-	}
-	peerEntry := peer.lastMessage.entryFor(vip.id)
-	if peerEntry == nil { // The member is not configured for this VIP.
-		return true
-	}
-	memberRanksBetter := ranksBefore(vip, peer, peerEntry, m.Host, vip.priority())
-	return m.proxyHealthFor(vip).Ready && !memberRanksBetter
 }
 
 func later(a, b time.Time) time.Time {

@@ -60,46 +60,11 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 		return
 	}
 	vip.handover.endEvacuation()
-	m.updateOffer(vip, now)
-}
-
-// reasonToYield resolves a conflict between two owners. It returns why this host gives up the VIP, or "" if it keeps the VIP.
-//
-// Normally the owner with the lower term gives up at once; with equal terms, the rank decides. But heartbeats may get through in only one
-// direction. This host then sees a rival with a lower term, which never learns that it should give up. To end the conflict, this host gives
-// up instead: after conflictTimeout (1 s) if the rival has the better rank, and in any case after maxConflictDuration (3 s).
-func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry, now time.Time) Reason {
-	rivalRanksFirst := ranksBefore(vip, rival, rivalEntry, m.Host, vip.priority())
-	rivalAcceptedOffer := rivalEntry.Term > vip.term && vip.handover.successor() == rival.host
-	switch {
-	case rivalAcceptedOffer && vip.handover.isEvacuating():
-		return ProxyNotReady
-	case rivalAcceptedOffer:
-		return HandedOver
-	case rivalEntry.Term > vip.term:
-		return HigherTerm
-	case rivalEntry.Term == vip.term && rivalRanksFirst:
-		return LowerRank
+	// An offer would make the rival's victory look like a handover, which does not wait for the flows.
+	isResolvingConflict := rival != nil && now.Before(vip.announcements.quietUntil)
+	if !isResolvingConflict || m.isStopping() {
+		m.updateOffer(vip, now)
 	}
-	// From here on, the rival is the one that should give up. While this host waits for that, it keeps marking the VIP as contested. The
-	// resulting announcements make the neighbors send the traffic here.
-	onlyThisHostCanServe := m.proxyHealthFor(vip).Ready && !rival.readyFor(rivalEntry)
-	if onlyThisHostCanServe { // Wait without a time limit. The rival gives up once it sees this host respond for the VIP.
-		vip.announcements.markContested(now, contestedAnnounceInterval)
-		return ""
-	}
-	if isNew := vip.rivals.noteSecondOwner(rival.host, now); isNew {
-		// A neighbor's ARP cache may point to the rival, so send a quick series of announcements.
-		vip.announcements.restartSeries(now)
-	}
-	switch conflictAge := now.Sub(vip.rivals.secondOwnerSince); {
-	case rivalRanksFirst && conflictAge > conflictTimeout:
-		return LowerRank
-	case conflictAge > maxConflictDuration:
-		return DeafRival
-	}
-	vip.announcements.markContested(now, contestedAnnounceInterval)
-	return ""
 }
 
 // evacuate hands over a VIP because this host's proxy cannot serve. It first offers the VIP for a short time, so that the address is
@@ -145,7 +110,7 @@ func (m *machine) keepWithoutSuccessor(vip *vipState, now time.Time) {
 
 func (m *machine) hasSilentMember() bool {
 	for _, peer := range m.members {
-		if !peer.alive && !peer.crashed {
+		if peer.isSilent() {
 			return true
 		}
 	}
@@ -310,7 +275,7 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	case ownerEntry.Term < highestTerm:
 		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true, contestFor: m.Timing.LongLifetime}
 	}
-	// An owner adds the VIP to its kernel with a lifetime, and the kernel responds until that lifetime ends. It is normally short (2 s). But
+	// An owner adds the VIP to its kernel with a lifetime, and the kernel responds until that lifetime ends. It is normally short (3 s). But
 	// an owner that is cut off from the group switches to a long lifetime (60 s), and cannot tell the other hosts. So assume the short
 	// lifetime only if the owner is known to have crashed, and its last heartbeat has reported that lifetime.
 	lifetime := m.Timing.LongLifetime
@@ -382,6 +347,11 @@ func (m *machine) takeOwnership(vip *vipState, now time.Time, change stateChange
 		contestFor = m.assessVacancy(vip, now).contestFor
 	}
 	vip.tenure = tenure{announcements: announcements{last: now}}
+	if change.reason == OwnerSilent {
+		vip.rivals.replaced = change.member
+	} else {
+		vip.rivals.predecessor = change.member
+	}
 	vip.term = nextTerm(vip.highestTerm())
 	vip.takenAlone = m.isAlone()
 	vip.takeovers++

@@ -132,11 +132,8 @@ func (m *machine) step(now time.Time) time.Time {
 	m.reportBGPServingHosts(now)
 	m.announceByBGP(now)
 	m.reconcileKernelAddresses(now)
-	// Send the gratuitous ARP and NDP packets that are due, now that the kernel has the addresses.
 	for _, vip := range m.vipStates {
-		if vip.isActiveOnLink() && vip.announcements.takeDue(now) {
-			m.announceOnLink(vip)
-		}
+		m.announceIfDue(vip, now) // only now, because the kernel must have the addresses
 	}
 	m.finishStop(now)
 	m.publish(now)

@@ -62,6 +62,8 @@ func (s *simulation) oneOwnerEach() bool {
 	return true
 }
 
+func (s *simulation) hasOneHolder() bool { return len(s.kernelHolders(s.vips[0])) == 1 }
+
 func (s *simulation) owner() *simHost {
 	s.t.Helper()
 	owners := s.owners(s.vips[0])
@@ -154,10 +156,7 @@ func TestSpeakerKilled(t *testing.T) {
 		if took > 20*time.Millisecond {
 			t.Errorf("taken over after %s", took)
 		}
-		took = sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.kernelHolders(sim.vips[0])) == 1 })
-		if took > 2500*time.Millisecond {
-			t.Errorf("one holder after %s", took)
-		}
+		sim.runUntil("the old address expires", sim.timing.Lifetime+kernelMargin, sim.hasOneHolder)
 		sim.wantNoOutage()
 		old.start()
 		sim.run(time.Second)
@@ -433,7 +432,7 @@ func TestOwnerIsKilledDuringHandover(t *testing.T) {
 		old.step()
 		sim.runUntil("both have it", time.Second, func() bool { return len(sim.kernelHolders(sim.vips[0])) == 2 })
 		old.kill()
-		sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.kernelHolders(sim.vips[0])) == 1 })
+		sim.runUntil("the old address expires", sim.timing.Lifetime+kernelMargin, sim.hasOneHolder)
 		sim.arpCache[sim.vips[0].Addresses[0].IP] = old // as if the old kernel had responded to a client just before the expiry
 		// The new owner repeats its announcement every second (contestedAnnounceInterval), which corrects the clients' ARP cache.
 		took := sim.runUntil("clients are led to the owner", contestedAnnounceInterval+100*time.Millisecond, func() bool {
@@ -450,7 +449,7 @@ func (s *simulation) wantClientsServed(v VIP) {
 	}
 }
 
-// A partition leaves an owner on each side. When it heals, the more recent owner keeps the VIP.
+// A partition leaves an owner on each side. When it heals, the earlier owner keeps the VIP.
 func TestHealAfterAPartition(t *testing.T) {
 	sim := startGroup(t, 2, newVIP("192.0.2.10"))
 	old := sim.owner()
@@ -459,7 +458,7 @@ func TestHealAfterAPartition(t *testing.T) {
 	sim.runUntil("one owner on each side", time.Second, func() bool { return len(sim.owners(sim.vips[0])) == 2 })
 	sim.run(20 * time.Second)
 	old.l2To[other.index], other.l2To[old.index] = true, true
-	took := sim.runUntil("one owner", time.Second, sim.ownedBy(other))
+	took := sim.runUntil("one owner", time.Second, sim.ownedBy(old))
 	if took > 100*time.Millisecond {
 		t.Errorf("healed after %s", took)
 	}
@@ -481,7 +480,7 @@ func TestBlockedHeartbeatsMoveNothing(t *testing.T) {
 	old.heartbeatsTo[other.index], other.heartbeatsTo[old.index] = true, true
 	sim.wantStable(time.Minute)
 	sim.wantOwner(old)
-	if old.machine.appliedLifetime != 2*time.Second {
+	if old.machine.appliedLifetime != sim.timing.Lifetime {
 		t.Errorf("the lifetime is %s once the other host is back, want the short one", old.machine.appliedLifetime)
 	}
 	sim.wantNoOutage()

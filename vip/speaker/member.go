@@ -27,6 +27,8 @@ type member struct {
 	claimingSince          map[uint32]time.Time // by VIP ID: when the member began trying to take the VIP
 	lacksRingSupport       bool                 // its version of headgate cannot take part in the ring; kept when the member dies
 	drainsConnectionsSince map[uint32]time.Time // by VIP ID: when it began draining old connections; kept when the member dies
+	ownsSince              map[uint32]time.Time // by VIP ID: when it became an owner with a ring; kept when the member dies
+	holdUntil              time.Time            // until then, it stays in the rings although it has fallen silent or crashed
 	handledRequestIDs      []uint32             // the IDs (moveRequest.Nonce) of its move requests that have been handled
 }
 
@@ -35,7 +37,7 @@ const maxHandledRequestIDs = 16
 func newMember(host election.Host, now time.Time) *member {
 	return &member{
 		host: host, id: hostID(host), aliveChangedAt: now, canOwnSince: map[uint32]time.Time{}, claimingSince: map[uint32]time.Time{},
-		drainsConnectionsSince: map[uint32]time.Time{},
+		drainsConnectionsSince: map[uint32]time.Time{}, ownsSince: map[uint32]time.Time{},
 	}
 }
 
@@ -61,6 +63,7 @@ func (peer *member) storeMessage(now time.Time, msg *message, encoded []byte) (*
 		trackSince(peer.canOwnSince, e.ID, now, func() bool { return peer.canOwn(&e) })
 		trackSince(peer.claimingSince, e.ID, now, e.claiming)
 		trackSince(peer.drainsConnectionsSince, e.ID, now, func() bool { return peer.drainsConnections(&e) })
+		trackSince(peer.ownsSince, e.ID, now, func() bool { return peer.isOwnerWithRing(&e) })
 	}
 	return old, true
 }
@@ -82,6 +85,8 @@ func (peer *member) canOwn(e *entry) bool {
 	}
 	return peer.readyFor(e) && !peer.lastMessage.Leaving && e.CanServe
 }
+
+func (peer *member) isSilent() bool { return !peer.alive && !peer.crashed }
 
 func (peer *member) markAlive(now time.Time) {
 	if !peer.alive {

@@ -19,10 +19,12 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 		m.handleMemberState(now, peer, event.State)
 	case MemberCrashed:
 		m.reannounceAfterLoss(now, peer)
+		peer.holdUntil = now.Add(CrashGrace)
 		peer.markDead(now, event.Reason)
 		peer.crashed = true
 	case MemberSilent:
 		m.reannounceAfterLoss(now, peer)
+		peer.holdUntil = now.Add(pauseHold - m.Timing.Detection)
 		peer.markDead(now, event.Reason)
 	case MemberQuiet:
 		peer.overdueSince = now
@@ -133,15 +135,20 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 		vip.highestMemberTerm = max(vip.highestMemberTerm, after.Term)
 		wasAdopting := before != nil && before.Claim == claimAdopting
 		abandonedAdoption := wasAdopting && after.Claim == claimNone
+		// A member that returns from a partition may hear this host first, and give way before its claim has arrived here.
+		hasJustReturned := old != peer.lastMessage && now.Sub(peer.aliveChangedAt) < noticeWithin
+		yieldedUnheard := hasJustReturned && peer.drainsConnections(after)
 		switch {
 		case vip.state != Active:
 		case after.Claim == claimAdopting && !wasAdopting:
 			// Both hosts have the address, and the member's previous process may have announced it. So repeat this host's announcements until the
 			// address has expired on the member.
 			vip.announcements.outlast(now, m.Timing.Lifetime)
-		case stoppedOwning || abandonedAdoption:
-			// The member has removed the address, but neighbors may still send traffic to it. One series of announcements corrects that.
-			vip.announcements.restartSeries(now)
+		case stoppedOwning || abandonedAdoption || yieldedUnheard:
+			m.noteRivalGone(vip, peer, now)
+		}
+		if vip.state == Active && after.Claim != claimActive && after.Term >= vip.term {
+			vip.rivals.noteStandby(peer.host)
 		}
 	}
 }

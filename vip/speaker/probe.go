@@ -1,6 +1,7 @@
 package speaker
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"sync"
@@ -12,6 +13,7 @@ type probe struct {
 	token     uint64 // matches the result to this probe
 	vip       uint32
 	addresses []Address
+	timeout   time.Duration // 0 means probeTimeout
 }
 
 type probeResponse struct {
@@ -31,8 +33,12 @@ type probeResult struct {
 // probeTimeout is only a safeguard. A probe without any response normally ends after 40 ms.
 const probeTimeout = time.Second
 
+// checkTimeout ends the probe before an announcement. A partition that heals during that time goes unnoticed, so it is only a little longer
+// than a response takes on a LAN.
+const checkTimeout = 2 * time.Millisecond
+
 func (p probe) run(ctx context.Context, wire Wire) probeResult {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(p.timeout, probeTimeout))
 	defer cancel()
 	result := probeResult{token: p.token, vip: p.vip}
 	var lock sync.Mutex // guards result

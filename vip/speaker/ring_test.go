@@ -67,7 +67,7 @@ func TestWhoHoldsConnections(t *testing.T) {
 	// A host that is powered off, here a, is dropped after a grace period. Host b is dropped when its draining time ends.
 	a.powerOff()
 	ownerListsOnlyB, ownerListsNobody := sim.seesHolders(c, c, b), sim.seesHolders(c, c)
-	sim.runUntil("a dead host is left out", silentHolderGrace+time.Second, ownerListsOnlyB)
+	sim.runUntil("a dead host is left out", pauseHold+soon, ownerListsOnlyB)
 	sim.runUntil("connections end", sim.drainTime+soon, ownerListsNobody)
 }
 
@@ -122,30 +122,22 @@ func TestNoRingWhileAHostRunsAnOlderRelease(t *testing.T) {
 	})
 }
 
-// The ring is ordered by name, except that hosts whose VIP process has ended come last. Here the order is a, c, d, b. The test follows the
-// ring from each running host, until it reaches b.
-func TestNext(t *testing.T) {
-	wantPathFrom := map[election.Host][]election.Host{"a": {"c", "d", "b"}, "c": {"d", "b"}, "d": {"b"}}
-	ring := []Holder{{Host: "a"}, {Host: "b", Ended: true}, {Host: "c"}, {Host: "d"}}
-	for _, begin := range ring {
-		if begin.Ended {
-			continue
-		}
+// Packets start at the owner, so a host that may be gone must be the last that they visit.
+func TestAPacketVisitsEveryLiveHostFirst(t *testing.T) {
+	for owner, want := range map[election.Host][]election.Host{"a": {"c", "d", "b"}, "c": {"d", "a", "b"}, "d": {"a", "c", "b"}} {
+		ring := []Holder{{Host: "a"}, {Host: "b", Owner: true, EndsAt: time.Unix(1, 0)}, {Host: "c"}, {Host: "d"}}
+		at := slices.IndexFunc(ring, func(h Holder) bool { return h.Host == owner })
+		ring[at].Owner = true
 		var path []election.Host
-		for current := begin.Host; len(path) < len(ring); {
-			others := slices.DeleteFunc(slices.Clone(ring), func(h Holder) bool { return h.Host == current })
-			current = NextInRing(current, others)
-			path = append(path, current)
-			if current == "b" {
-				break // b no longer runs NextInRing, and keeps forwarding to its last known successor
-			}
+		for current := ring[at]; current.isLive() && len(path) < len(ring); {
+			current, _ = NextInRing(current, slices.DeleteFunc(slices.Clone(ring), func(h Holder) bool { return h == current }))
+			path = append(path, current.Host)
 		}
-		want := wantPathFrom[begin.Host]
 		if !slices.Equal(path, want) {
-			t.Errorf("from %s: %v, want %v", begin.Host, path, want)
+			t.Errorf("from %s: %v, want %v", owner, path, want)
 		}
 	}
-	if next := NextInRing("a", nil); next != "" {
-		t.Errorf("a host that is alone forwards to %s, want no host", next)
+	if next, found := NextInRing(Holder{Host: "a"}, nil); found {
+		t.Errorf("a host that is alone forwards to %s, want no host", next.Host)
 	}
 }

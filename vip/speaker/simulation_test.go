@@ -160,6 +160,7 @@ func (s *simulation) healNetwork() {
 		for i := range s.hosts {
 			h.heartbeatsTo[i], h.l2To[i] = true, true
 		}
+		h.isCutOff = false
 		if !h.linkUp {
 			h.setLinkUp(true)
 		}
@@ -320,6 +321,7 @@ func randomSimulation(t *testing.T, seed uint64) *simulation {
 	sim := newSimulation(t, seed, hostCount, vips...)
 	for _, h := range sim.hosts {
 		h.ungraded = r.IntN(4) == 0
+		h.decidesByTerm = h.ungraded || r.IntN(4) == 0
 		sim.after(sim.randomDuration(0, 500*time.Millisecond), h.start)
 	}
 	return sim

@@ -10,7 +10,7 @@
 //   - A VIP has one owner, and only the owner starts a planned move. It offers the VIP to a successor, and gives it up after the
 //     successor has added and announced the address. So no connection is refused.
 //   - Each new owner uses a term (a counter) that is higher than any it has seen. If two hosts own a VIP, the one with the lower term
-//     gives it up at once. With equal terms, the rank in the election decides.
+//     gives it up, unless it serves better or is the earlier owner. It then raises its term instead (see two_owners.go).
 //   - If the owner's heartbeats stop, another host takes the VIP only if nobody responds to an ARP probe for it (RFC 5227). The probe
 //     starts before the owner counts as failed, so it adds no delay. No probe is needed if the owner is known to have crashed, or has
 //     released the VIP.
@@ -178,7 +178,7 @@ type Config struct {
 	// Observe is called for each transition, in order, from the goroutine of Run. It must not block, and may be nil.
 	Observe func(Transition)
 
-	// DrainTime is how long this host keeps serving the open connections of a VIP that it has handed over. 0 drops them at once.
+	// DrainTime is how long this host keeps serving the open connections of a VIP that it has given up. 0 drops them at once.
 	DrainTime time.Duration
 	// DrainDeadlines lets a DrainTime continue across a restart. It holds, by VIP name, the end of each DrainTime that began before it.
 	DrainDeadlines map[string]time.Time
@@ -188,6 +188,11 @@ type Config struct {
 	//
 	// The function is called from the goroutine of Run when the list changes, before any resulting transition. It may be nil.
 	OnHoldersChange func(vip string, holders []Holder)
+	// FlowsCopiedTo reports whether a member knows the flows that this host's kernel forwards. It is called from the goroutine of Run,
+	// must not block, and may be nil.
+	FlowsCopiedTo func(election.Host) bool
+	// OnConflictWon is called from the goroutine of Run when a second owner has given way, before the VIP is announced again. It may be nil.
+	OnConflictWon func(vip string)
 	// OnServersChange is the counterpart of OnHoldersChange for BGP VIPs. The function is called from the goroutine of Run when a VIP's
 	// servers change, before anything is announced, withdrawn or published. It may be nil.
 	OnServersChange func(vip string, servers []Server)
@@ -204,23 +209,30 @@ type Config struct {
 
 // Timing holds the speaker's durations. Zero values get their defaults.
 type Timing struct {
-	// Lifetime is how long an address stays in the kernel without a refresh, if a member could take over. The default is 2 s.
-	// The kernel may keep the address up to 0.3 s longer.
+	// Detection and ProxyDetection are how long a member and the proxy may be silent before that is reported; default 150 and 100 ms.
+	Detection, ProxyDetection time.Duration
+	// Lifetime is how long an address stays in the kernel without a refresh, if a member could take over. The kernel may keep it up to
+	// 0.3 s longer. By default it outlasts a pause of 2.5 s, and Detection.
 	Lifetime     time.Duration
-	LongLifetime time.Duration // replaces Lifetime while no member could take over; default 60 s
+	LongLifetime time.Duration // replaces Lifetime while no member could take over; default 60 s, and at least twice Lifetime
 	StartupWait  time.Duration // how long to wait for the members at start-up before taking a VIP; default 400 ms
 	OfferTimeout time.Duration // how long a successor gets to take an offered VIP; default 1 s
 	StopTimeout  time.Duration // how long the handovers at shutdown may take; default 3 s
 }
 
-func (t Timing) withDefaults() Timing {
+// WithDefaults returns the durations that a Speaker uses.
+func (t Timing) WithDefaults() Timing {
 	setDefault := func(value *time.Duration, fallback time.Duration) {
 		if *value <= 0 {
 			*value = fallback
 		}
 	}
-	setDefault(&t.Lifetime, 2*time.Second)
-	setDefault(&t.LongLifetime, time.Minute)
+	setDefault(&t.Detection, 150*time.Millisecond)
+	setDefault(&t.ProxyDetection, 100*time.Millisecond)
+	// A pause may begin just before a refresh, and the kernel counts in whole seconds.
+	outlastsDetection := (t.Detection * refreshesPerLifetime / (refreshesPerLifetime - 1)).Truncate(time.Second) + time.Second
+	setDefault(&t.Lifetime, max(3*time.Second, outlastsDetection))
+	setDefault(&t.LongLifetime, max(time.Minute, 2*t.Lifetime))
 	setDefault(&t.StartupWait, 400*time.Millisecond)
 	setDefault(&t.OfferTimeout, time.Second)
 	setDefault(&t.StopTimeout, 3*time.Second)
@@ -248,7 +260,7 @@ func New(c Config) (*Speaker, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
 	}
-	c.Timing = c.Timing.withDefaults()
+	c.Timing = c.Timing.WithDefaults()
 	s := &Speaker{config: c, commands: make(chan command), probeResults: make(chan probeResult), ended: make(chan struct{})}
 	s.machine = newMachine(c, randomBootID())
 	return s, nil

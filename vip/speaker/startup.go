@@ -120,6 +120,9 @@ func (m *machine) handleStall(now time.Time) {
 	const grace = 100 * time.Millisecond
 	if now.Sub(m.lastStep) > stallThreshold {
 		m.stallGraceUntil = now.Add(grace)
+		for _, vip := range m.vipStates { // Another host may own the VIP by now.
+			vip.announcements.keepQuiet(now, grace)
+		}
 	}
 	if len(m.triedAddresses) == 0 || now.Sub(m.appliedAt) < m.appliedLifetime {
 		return

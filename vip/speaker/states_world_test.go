@@ -275,7 +275,7 @@ func (e *edgeHost) boot() {
 	for electionID := range e.machines {
 		m := newMachine(Config{
 			Host: election.Host(e.name), VIPs: []VIP{v}, ExpectedMembers: len(e.site.edges) - 1, IgnoreGrade: electionID == controlElection,
-			Timing: Timing{}.withDefaults(), Log: slog.New(slog.DiscardHandler),
+			Timing: Timing{}.WithDefaults(), Log: slog.New(slog.DiscardHandler),
 		}, e.site.rand.Uint64())
 		m.launchProbe = func(probe) {} // sends no ARP probe; decide supplies the result
 		m.proxyHealth.Ready = true

@@ -64,9 +64,9 @@ const (
 const (
 	Started       Reason = "started"         // the start-up wait has ended
 	HigherTerm    Reason = "higher-term"     // the other owner has a higher term
-	LowerRank     Reason = "lower-rank"      // the other owner ranks better, and has the same term or does not give way
+	LowerRank     Reason = "lower-rank"      // the other owner has the same term, and ranks better
 	DeafRival     Reason = "deaf-rival"      // the other owner should give way, but does not receive this host's heartbeats
-	RivalAnswers  Reason = "rival-answers"   // the other owner sends no heartbeats, but responds to probes and ranks better
+	RivalAnswers  Reason = "rival-answers"   // the other owner sends no heartbeats, but responds to probes
 	ProxyNotReady Reason = "proxy-not-ready" // the proxy is dead, hangs, or has no complete configuration
 	LinkDown      Reason = "link-down"       // an interface of the VIP is down or gone, or no BGP session carries it
 	KernelRefused Reason = "kernel-refused"  // the kernel rejected the addresses
@@ -95,6 +95,8 @@ type Transition struct {
 	Detail   string        `json:"detail,omitempty"`
 	Priority uint8         `json:"priority"`
 	At       time.Time     `json:"at"`
+	// Drains is set if this host has given the VIP up, and keeps serving its open connections for Config.DrainTime.
+	Drains bool `json:"-"`
 }
 
 const maxRecentTransitions = 32
@@ -120,9 +122,8 @@ func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	vip.stateSince = now
 	vip.reason = c.reason
 	m.desiredAddressesCache = nil
-	// After a planned move or any BGP withdrawal, this host keeps serving its open connections for the configured time.
-	keepsConnections := c.reason == HandedOver || vip.Mode.BGP()
-	if t.From == Active && keepsConnections {
+	t.Drains = t.From == Active && m.keepsConnections(vip, c.reason)
+	if t.Drains {
 		vip.drainUntil = now.Add(m.DrainTime)
 	}
 	// After a planned move, this host keeps announcing the VIP for convergenceTime, until the routers have learned the new owner's route.

@@ -34,7 +34,8 @@ type vipState struct {
 
 	releasedByAdmin bool
 	lastRelease     releaseNotice // the latest report that an owner has given the VIP up
-	drainUntil      time.Time     // the end of connection draining after a handover
+	drainUntil      time.Time     // the end of connection draining after this host has lost the VIP
+	unusableSince   stopwatch     // runs while this host's connections cannot make progress
 	holders         reportedHolders
 	kernelBackoff   kernelBackoff
 	conflicts       conflictHistory
@@ -109,12 +110,6 @@ const (
 	conflictAnnounceFor = 5 * time.Second
 	// rivalProbeDelay is the minimum time from an announcement to the probe that a conflict triggers.
 	rivalProbeDelay = 500 * time.Millisecond
-	// conflictTimeout is how long this host waits for a second owner with a lower term to give way. That host should do so as soon as it hears
-	// from this one. If it does not, it probably gets no heartbeats from this host. So after this time, this host gives way instead, provided
-	// that the second owner ranks better in the election.
-	conflictTimeout = time.Second
-	// maxConflictDuration is how long such a conflict may last before this host gives way even though it ranks better.
-	maxConflictDuration = 3 * time.Second
 	// evacuationTimeout is how long an owner whose proxy has failed waits for a successor to take the VIP.
 	evacuationTimeout = 100 * time.Millisecond
 	// commonStallGrace applies if the proxies of all hosts were unresponsive at the same time, and another host's proxy has recovered

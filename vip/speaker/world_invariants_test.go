@@ -13,7 +13,7 @@ import (
 
 // These are the limits for a split brain, in which two hosts own the same VIP.
 const (
-	// maxSplitWithHeartbeats applies to owners that exchange heartbeats. It allows for a few lost heartbeats.
+	// maxSplitWithHeartbeats applies to owners that exchange heartbeats. It allows for a few lost heartbeats. The time to copy the flows is added.
 	maxSplitWithHeartbeats = 400 * time.Millisecond
 	// maxSplitOnSameLink applies to owners on the same layer 2 network, even if they can only notice each other through ARP.
 	maxSplitOnSameLink = 10 * time.Second
@@ -22,6 +22,9 @@ const (
 func (s *simulation) checkInvariants() {
 	for _, v := range s.vips {
 		s.checkVIP(v)
+	}
+	if s.afterEachEvent != nil {
+		s.afterEachEvent()
 	}
 }
 
@@ -37,7 +40,8 @@ func (s *simulation) checkVIP(v VIP) {
 			pair := ownerPair{vip: v.Name, a: a.index, b: b.index}
 			sameLink := a.reaches(b) && b.reaches(a)
 			heartbeatsFlow := sameLink && a.heartbeatsTo[b.index] && b.heartbeatsTo[a.index]
-			s.limitSplitBrain(s.splitWithHeartbeats, "with heartbeats", pair, bothOwn && heartbeatsFlow, maxSplitWithHeartbeats)
+			limit := maxSplitWithHeartbeats + min(flowCopyTimeout, max(a.flowCopyTime, b.flowCopyTime))
+			s.limitSplitBrain(s.splitWithHeartbeats, "with heartbeats", pair, bothOwn && heartbeatsFlow, limit)
 			isSplitOnSameLink := bothOwn && sameLink && a.eitherKnows(b)
 			s.limitSplitBrain(s.splitOnSameLink, "on the same link", pair, isSplitOnSameLink, maxSplitOnSameLink)
 		}
@@ -122,7 +126,7 @@ func (h *simHost) serves(v VIP) bool {
 	if v.Mode.BGP() {
 		return h.announces(v.Addresses[0].IP)
 	}
-	isOnline := h.linkUp && !h.poweredOff && !h.isFrozen
+	isOnline := h.linkUp && !h.poweredOff && !h.isFrozen && !h.isCutOff
 	return isOnline && h.hasAddress(v.Addresses[0].IP)
 }
 
@@ -138,8 +142,7 @@ func (h *simHost) observe(t Transition) {
 			h.sim.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
 		}
 	}
-	// After a handover, the former owner keeps serving its open connections for a while. Record when that ends.
-	if t.From == Active && t.Reason == HandedOver {
+	if t.Drains {
 		h.drainDeadlines[t.VIP] = h.clock().Add(h.sim.drainTime)
 	}
 	h.sim.transitions++

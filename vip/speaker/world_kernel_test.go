@@ -1,6 +1,7 @@
 package speaker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -28,7 +29,7 @@ func (h *simHost) kernelNow() time.Duration { return h.sim.now - h.frozenFor }
 
 // reaches reports whether Ethernet frames from this host arrive at the other host.
 func (h *simHost) reaches(other *simHost) bool {
-	isOnline := func(host *simHost) bool { return host.linkUp && !host.poweredOff && !host.isFrozen }
+	isOnline := func(host *simHost) bool { return host.linkUp && !host.poweredOff && !host.isFrozen && !host.isCutOff }
 	return isOnline(h) && isOnline(other) && h.l2To[other.index]
 }
 
@@ -68,7 +69,7 @@ func (h *simHost) Link(string) (Link, error) {
 
 // Announce simulates a gratuitous ARP, which updates the clients' ARP cache and reaches the other hosts.
 func (h *simHost) Announce(a Address) error {
-	if h.linkUp && !h.poweredOff {
+	if h.linkUp && !h.poweredOff && !h.isCutOff {
 		h.sim.arpCache[a.IP] = h
 	}
 	if h.diesAfterAnnouncing {
@@ -98,7 +99,7 @@ func (h *simHost) Probe(_ context.Context, _ Address) (net.HardwareAddr, bool, e
 	panic("the simulation must not use the blocking probe")
 }
 
-// simulateProbe sends two ARP queries, 20 ms apart. It delivers the first response, or an empty result after 40 ms.
+// simulateProbe sends two ARP queries, 20 ms apart. It delivers the first response, or an empty result after 40 ms or the timeout.
 func (h *simHost) simulateProbe(p probe) {
 	boot := h.bootNumber
 	done := false
@@ -107,9 +108,16 @@ func (h *simHost) simulateProbe(p probe) {
 		if !done {
 			done = true
 			h.deliver(boot, func(m *machine) {
+				if h.decidesByTerm {
+					defer h.hideSeniorityAndGrade()()
+				}
 				m.handleProbeResult(h.clock(), probeResult{token: p.token, vip: p.vip, responses: responses})
 			})
 		}
+	}
+	if p.timeout != 0 && h.decidesByTerm { // Older releases announce without this check.
+		h.sim.after(0, func() { finish(nil) })
+		return
 	}
 	for n := range 2 {
 		h.sim.after(time.Duration(n)*probeEvery, func() {
@@ -136,5 +144,5 @@ func (h *simHost) simulateProbe(p probe) {
 			}
 		})
 	}
-	h.sim.after(2*probeEvery, func() { finish(nil) })
+	h.sim.after(cmp.Or(p.timeout, 2*probeEvery), func() { finish(nil) })
 }

@@ -35,6 +35,8 @@ type simulation struct {
 	transitions                           int                     // counts the state changes of all VIPs on all hosts
 	lastChange                            time.Duration           // the time of the last of those changes
 
+	afterEachEvent func() // a further invariant, or nil
+
 	// These fields track split brains, in which two hosts own the same VIP, and outages, in which no host serves a VIP.
 	splitWithHeartbeats map[ownerPair]time.Duration // when two hosts that exchange heartbeats began to own the same VIP
 	splitOnSameLink     map[ownerPair]time.Duration // the same for two hosts that can reach each other by ARP
@@ -74,7 +76,7 @@ func newSimulation(t *testing.T, seed uint64, hosts int, vips ...VIP) *simulatio
 		usedByForeignMachine: map[netip.Addr]bool{}, arpCache: map[netip.Addr]*simHost{}, splitWithHeartbeats: map[ownerPair]time.Duration{},
 		splitOnSameLink: map[ownerPair]time.Duration{},
 		longestSplit:    map[string]time.Duration{}, longestOutage: map[string]time.Duration{}, outageStart: map[string]time.Duration{},
-		timing: Timing{}.withDefaults(), drainTime: time.Minute,
+		timing: Timing{}.WithDefaults(), drainTime: time.Minute,
 	}
 	for i := range hosts {
 		h := &simHost{
