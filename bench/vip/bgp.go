@@ -18,6 +18,14 @@ type headgateWithBGP struct {
 	hosts []*viplab.Host // the hosts that should announce the VIP when nothing has failed
 }
 
+func newHeadgateWithBGP(lab *viplab.Lab, announcedBy string) headgateWithBGP {
+	announcingHosts := lab.Hosts
+	if announcedBy == "owner" {
+		announcingHosts = lab.Hosts[:1]
+	}
+	return headgateWithBGP{headgateContender: headgateContender{lab}, hosts: announcingHosts}
+}
+
 func (b headgateWithBGP) AwaitSettled(t testing.TB) {
 	const noSettings = ""
 	webVIP := viplab.Web(noSettings)[0]
@@ -29,10 +37,14 @@ func (b headgateWithBGP) AwaitSettled(t testing.TB) {
 // announcedBy says which hosts announce the VIP: "all", or only its "owner".
 func (b *bench) newBGPLab(t testing.TB, announcedBy string, hosts ...string) *viplab.Lab {
 	t.Helper()
-	return viplab.New(t, viplab.Config{
+	return viplab.New(t, b.bgpLabConfig(announcedBy, hosts...))
+}
+
+func (b *bench) bgpLabConfig(announcedBy string, hosts ...string) viplab.Config {
+	return viplab.Config{
 		Binary: b.opts.headgate, Proxy: b.proxy, Hosts: hosts, VIPs: viplab.Web("preemptDelay: 300ms"),
 		Router: viplab.Software(b.opts.router), PeerSettings: "bfd: true", Advertisements: "[{from: " + announcedBy + "}]",
-	})
+	}
 }
 
 func (b *bench) bgpFailovers(announcedBy string) func(testing.TB) {
@@ -42,12 +54,8 @@ func (b *bench) bgpFailovers(announcedBy string) func(testing.TB) {
 		t.Helper()
 		lab := b.newBGPLab(t, announcedBy, "a", "b")
 		lab.Hosts[0].Settings = []string{"priority: 150"}
-		announcingHosts := lab.Hosts
-		if announcedBy == "owner" {
-			announcingHosts = lab.Hosts[:1]
-		}
 		lab.Router.Start(t)
-		b.measureEvents(t, lab, headgateWithBGP{headgateContender: headgateContender{lab}, hosts: announcingHosts}, results, b.opts.repeats)
+		b.measureEvents(t, lab, newHeadgateWithBGP(lab, announcedBy), results, b.opts.repeats)
 	}
 }
 
@@ -113,7 +121,7 @@ func (b *bench) measureGroup(t testing.TB, size int) hostGroupResult {
 		names = append(names, fmt.Sprintf("edge%02d", n+1))
 	}
 	lab := b.newBGPLab(t, "all", names...)
-	group := headgateWithBGP{headgateContender: headgateContender{lab}, hosts: lab.Hosts}
+	group := newHeadgateWithBGP(lab, "all")
 	lab.Start(t)
 	group.AwaitSettled(t)
 	pause(t, 2*time.Second) // Let the gossip about the new members die down.

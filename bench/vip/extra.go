@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -45,27 +44,10 @@ func (b *bench) measureOneClusterStart(t testing.TB) {
 	b.results.flaps += addressWatcher.Ownership(t, viplab.Web4(), began).Changes - 1 // The first change, to the first owner, is expected.
 }
 
-// The takeover benchmark uses 1,000 addresses, in groups that each move as a unit.
-const (
-	vipGroupCount     = 40
-	addressesPerGroup = 25
-)
-
-func thousandVIPs() ([]viplab.VIP, int) {
-	var vips []viplab.VIP
-	for g := range vipGroupCount {
-		v := viplab.VIP{Name: fmt.Sprintf("g%d", g), Settings: "preemptDelay: 1s"}
-		for m := range addressesPerGroup {
-			v.Addresses = append(v.Addresses, netip.AddrFrom4([4]byte{10, 64, byte(g), byte(m + 1)}).String())
-		}
-		vips = append(vips, v)
-	}
-	return vips, vipGroupCount * addressesPerGroup
-}
-
 func (b *bench) measureTakeovers(t testing.TB) {
 	t.Helper()
-	vips, count := thousandVIPs()
+	const count = 1000
+	vips := viplab.ThousandAddresses()
 	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: vips})
 	lab.Hosts[0].Settings = []string{"priority: 150"}
 	lab.Start(t)

@@ -27,6 +27,8 @@ type options struct {
 	events            string        // regular expression that selects events
 	longPause         time.Duration // how long a frozen process stays suspended
 	stress            cpuStress     // the CPU load under which no VIP may move; its "hogs" are processes that use all the CPU they can
+	faultRepeats      int           // repetitions of each short fault and death, for each contender
+	faultLabs         int           // how many of those run at the same time
 	openConnections   int           // long-lived connections per IP family
 	starts            int           // repetitions of starting three hosts at once
 	takeovers         int           // repetitions of the takeover of 1,000 addresses
@@ -53,15 +55,16 @@ func (o *options) setSizes(text string) error {
 func main() {
 	opts := options{
 		repeats: 7, keepalivedRepeats: 7, longPause: 10 * time.Second, stress: cpuStress{duration: time.Minute, hogs: defaultHogs},
-		openConnections: 50, starts: 7, takeovers: 7, moves: 20, keepalived: true,
+		faultRepeats: 5, faultLabs: 4, openConnections: 50, starts: 7, takeovers: 7, moves: 20, keepalived: true,
 		router: string(viplab.FRR), sizes: []int{2, 4, 8, speaker.MaxHosts}, groupTime: 15 * time.Second,
 	}
 	if stage.Quick() {
 		opts.repeats = 1
 		opts.keepalivedRepeats = 1
+		opts.faultRepeats = 0 // They take minutes even once.
 		opts.starts = 1
 		opts.takeovers = 1
-		opts.longPause = 2500 * time.Millisecond
+		opts.longPause = 3500 * time.Millisecond
 		opts.stress.duration = 2 * time.Second
 		opts.sizes = []int{4}
 		opts.groupTime = time.Second
@@ -72,6 +75,8 @@ func main() {
 		Flags: func(flags *flag.FlagSet) {
 			flags.IntVar(&opts.repeats, "repeats", opts.repeats, "`times` that each event is played")
 			flags.IntVar(&opts.keepalivedRepeats, "rivals", opts.keepalivedRepeats, "`times` for keepalived")
+			flags.IntVar(&opts.faultRepeats, "fault-repeats", opts.faultRepeats, "`times` that each of faults/… is played, for each contender")
+			flags.IntVar(&opts.faultLabs, "fault-labs", opts.faultLabs, "`number` of those that are played at once")
 			flags.IntVar(&opts.moves, "moves", opts.moves, "`number` of moves in planned_moves, with 5,000 requests for each")
 			flags.BoolVar(&opts.keepalived, "keepalived", opts.keepalived, "measure keepalived, too")
 			flags.DurationVar(&opts.advertInterval, "advert-interval", time.Second, "keepalived's advert_int, a `time` in steps of 10ms")
@@ -81,7 +86,7 @@ func main() {
 				"`percent` of one CPU that the first host gets meanwhile; 0: no limit")
 			flags.StringVar(&opts.router, "router", opts.router, "`software` of the BGP router: frr or bird; empty: no BGP")
 			flags.Func("hosts", "`sizes` of the groups in bgp_groups and group_limits, such as 2,16", opts.setSizes)
-			flags.StringVar(&opts.events, "events", "", "`regular expression` of the events to play, such as ^bgp_all/; empty: all")
+			flags.StringVar(&opts.events, "events", "", "`regular expression` of the events to play, such as ^bgp_all/ or ^faults/headgate/; empty: all")
 		},
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {
 			results, err := measure(ctx, opts)

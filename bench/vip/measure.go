@@ -37,6 +37,7 @@ type survivors struct{ open, alive int }
 type measurements struct {
 	headgate, keepalived *contenderResults // failovers of a VIP that is announced by ARP
 	withBGP              []*contenderResults
+	faults               []*faultResult
 	groups               []hostGroupResult
 	limits               []limitAccuracy
 	stale                staleResults // the outage when the VIP's owner misses updates of the cluster
@@ -109,6 +110,7 @@ func (b *bench) runParts(t testing.TB) {
 	if err := parallel.Wait(); err != nil {
 		t.Fatal(err)
 	}
+	b.measureFaults(t)
 	if b.opts.router != "" && b.keyPattern.MatchString("bgp_groups") {
 		b.measureGroupSizes(t)
 	}
@@ -171,13 +173,7 @@ func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, result
 	if k, ok := c.(*keepalivedContender); ok {
 		k.addressWatcher = r.addressWatcher
 	}
-	for _, h := range lab.Hosts {
-		h.StartProxy(t)
-	}
-	for _, h := range lab.Hosts {
-		c.Start(t, h)
-	}
-	c.AwaitSettled(t)
+	startPair(t, lab, c)
 	r.clients = []*viplab.Client{
 		viplab.NewClient(t, lab.Client, viplab.Web4(), time.Millisecond), viplab.NewClient(t, lab.Client, viplab.Web6(), 2*time.Millisecond),
 	}
@@ -226,7 +222,7 @@ func (r *eventRunner) events() []event {
 	// partitionTime is how long the heartbeats are blocked, and deadTime is how long the killed failover process stays down. Both are long
 	// enough for the failure detection to react. keepalived needs longer.
 	partitionTime := 1500 * time.Millisecond
-	deadTime := 2500 * time.Millisecond
+	deadTime := 3500 * time.Millisecond
 	if c.ControlProtocol() == viplab.VRRP {
 		partitionTime, deadTime = 4*time.Second, 4*time.Second
 	}

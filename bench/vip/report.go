@@ -109,6 +109,9 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 	if _, err := io.WriteString(out, formatOtherResults(opts, measured)); err != nil {
 		return err
 	}
+	if err := reportFaults(out, opts, measured.faults, jsonResult); err != nil {
+		return err
+	}
 	if err := reportStaleness(out, measured.stale, jsonResult); err != nil {
 		return err
 	}

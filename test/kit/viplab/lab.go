@@ -61,6 +61,19 @@ func Web(settings string) []VIP {
 	return []VIP{{Name: "web", Addresses: webAddresses(), Settings: settings}}
 }
 
+// ThousandAddresses returns a value for Config.VIPs with 40 VIPs of 25 addresses each, all in 10.64.0.0/16.
+func ThousandAddresses() []VIP {
+	var vips []VIP
+	for g := range byte(40) {
+		v := VIP{Name: fmt.Sprintf("g%d", g), Settings: "preemptDelay: 1s"}
+		for n := range byte(25) {
+			v.Addresses = append(v.Addresses, netip.AddrFrom4([4]byte{10, 64, g, n + 1}).String())
+		}
+		vips = append(vips, v)
+	}
+	return vips
+}
+
 // Web4 returns the IPv4 address of the VIP "web".
 func Web4() netip.Addr { return netip.MustParseAddr(webAddresses()[0]) }
 

@@ -96,7 +96,26 @@ func flowKeyOf(isUDP bool, local, remote fmt.Stringer) string {
 
 func (h *Host) CountTracked(t testing.TB, flows []*Flow) (n int) {
 	t.Helper()
-	tracked := map[string]bool{} // by flowKeyOf
+	tracked := h.trackedFlows(t)
+	for _, f := range flows {
+		if _, found := tracked[f.key()]; found {
+			n++
+		}
+	}
+	return n
+}
+
+// TimeLeft returns how long the host's kernel will track a flow without further packets.
+func (h *Host) TimeLeft(t testing.TB, f *Flow) time.Duration {
+	t.Helper()
+	return time.Duration(h.trackedFlows(t)[f.key()].TimeoutSeconds) * time.Second
+}
+
+func (f *Flow) key() string { return flowKeyOf(f.udp, f.LocalAddr(), f.RemoteAddr()) }
+
+func (h *Host) trackedFlows(t testing.TB) map[string]conntrack.Flow {
+	t.Helper()
+	tracked := map[string]conntrack.Flow{} // by flowKeyOf
 	err := h.Namespace.Do(func() error {
 		table, err := conntrack.Open()
 		if err != nil {
@@ -105,18 +124,13 @@ func (h *Host) CountTracked(t testing.TB, flows []*Flow) (n int) {
 		defer table.Close()
 		return table.List(conntrack.Mark, func(f conntrack.Flow) {
 			isUDP := f.State == 0 // Only TCP entries have a state.
-			tracked[flowKeyOf(isUDP, f.Client, f.Service)] = true
+			tracked[flowKeyOf(isUDP, f.Client, f.Service)] = f
 		})
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range flows {
-		if tracked[flowKeyOf(f.udp, f.LocalAddr(), f.RemoteAddr())] {
-			n++
-		}
-	}
-	return n
+	return tracked
 }
 
 // ForgetFlows empties the host's connection tracking, as a reboot does.

@@ -15,7 +15,7 @@ import (
 // This file has the scenarios in which processes crash or hang. Methods such as KillVIP and StartVIP act on the speaker.
 
 // addressLifetime is the longest time for which the kernel keeps a VIP after the speaker has last refreshed it.
-const addressLifetime = 2500 * time.Millisecond
+const addressLifetime = 3500 * time.Millisecond
 
 // When the owner's speaker is killed, the other host must take the VIP at once. No request may fail, because the old host's kernel and
 // proxy keep serving until the address expires there. The VIP must not move back when the speaker restarts.
@@ -187,7 +187,7 @@ func testSpeakerFrozen(t *testing.T, proxy *viplab.Proxy) {
 	lab.beginObservation(t)
 	owner.FreezeVIP(t)
 	lab.awaitSoleOwner(t, other, "the speaker hangs")
-	time.Sleep(7500 * time.Millisecond) // together with the wait for the address to expire, it hangs for about 10 s
+	time.Sleep(6500 * time.Millisecond) // together with the wait for the address to expire, it hangs for about 10 s
 	if !lab.isSoleOwner(other) {
 		t.Fatalf("meanwhile %v have the VIP", lab.addressWatcher.Holders(viplab.Web4()))
 	}

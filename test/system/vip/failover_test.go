@@ -2,15 +2,18 @@ package vip
 
 import (
 	"fmt"
+	"io"
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"
 )
 
@@ -211,4 +214,44 @@ func testServiceWithoutCopy(t *testing.T, proxy *viplab.Proxy) {
 		t.Fatal(err)
 	}
 	netns.Eventually(t, viplab.WaitTimeout, "the connection is counted", func() bool { return h.Status(t).Services.Uncopied > 0 })
+}
+
+// A host that has missed the handshake takes the acknowledgments of large bursts for invalid. Its kernel then gives the entry the timeout
+// for unacknowledged data, which would end the connection after five idle minutes.
+func testConnectionMayBeIdleAfterAMove(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, Pool: true})
+	pods := lab.NewPods(t, 50)
+	for _, h := range lab.Hosts {
+		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20")
+	}
+	lab.Start(t)
+	service := viplab.Service(model.TCP, pool4, 5000, 50)
+	lab.Serve(t, service)
+	lab.MoveAllVIPs(t, lab.Hosts[0])
+	var flows []*viplab.Flow
+	for range 10 {
+		flow := connect(t, lab.Client, anySource, service)
+		product.Must(t, flow.SetReadDeadline(time.Time{}))
+		go io.Copy(io.Discard, flow.Conn) //nolint:errcheck // it ends when the flow is closed
+		flows = append(flows, flow)
+	}
+	owner := lab.Hosts[1]
+	// A shorter timeout looks as if the first idle minute were over, and saves the test that time.
+	owner.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_timeout_unacknowledged", "200")
+	netns.Eventually(t, viplab.WaitTimeout, "the flows are copied", func() bool { return owner.CountTracked(t, flows) == len(flows) })
+
+	var sending sync.WaitGroup
+	for _, flow := range flows {
+		sending.Go(func() {
+			for burst, end := strings.Repeat("x", 512<<10), time.Now().Add(time.Second); time.Now().Before(end); {
+				pods.PushTo(flow, burst)
+			}
+		})
+	}
+	lab.MoveAllVIPs(t, owner)
+	sending.Wait()
+
+	netns.Eventually(t, viplab.WaitTimeout, "all entries last for days", func() bool {
+		return !slices.ContainsFunc(flows, func(f *viplab.Flow) bool { return owner.TimeLeft(t, f) < 48*time.Hour })
+	})
 }

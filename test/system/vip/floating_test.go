@@ -147,3 +147,30 @@ func testFloatingIP(t *testing.T, proxy *viplab.Proxy) {
 		return err == nil && strings.Contains(out, "b owns web but has no vip.hook")
 	})
 }
+
+// The standby runs its hook while it is cut off. The owner keeps the VIP, and must get the provider's route back.
+func testFloatingIPAfterAPartition(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	provider := newMockProvider(t, lab)
+	for _, h := range lab.Hosts {
+		h.Settings = provider.hookSettings(h, "10m")
+	}
+	lab.Start(t)
+	owner := lab.AwaitSettled(t)
+	standby := lab.Other(owner)
+	provider.grantRequest(t, owner)
+	awaitHookState(t, owner, floating.Assigned)
+
+	lab.LAN.Cut(t, standby.Namespace, viplab.Interface)
+	provider.grantRequest(t, standby)
+	product.Must(t, os.Remove(provider.path("routed-"+owner.Name)))
+	lab.LAN.Heal(t, standby.Namespace, viplab.Interface)
+	lab.awaitSoleOwner(t, owner, "the partition has healed")
+
+	// Until the provider has responded, the standby must know that it may still get the traffic.
+	awaitHookState(t, standby, floating.Assigning)
+	lab.startClients(t)
+	provider.grantRequest(t, owner)
+	awaitHookState(t, standby, floating.Assigned)
+	lab.assertNoRequestFailed(t, "the route returns to the owner")
+}

@@ -36,7 +36,7 @@ func testLinkDown(t *testing.T, proxy *viplab.Proxy) {
 }
 
 // The owner's cable drops all frames, but the link stays up. Neither host can tell which of the two is isolated, so both hold the VIP.
-// After the repair, only the new owner may keep it, and the client's neighbor cache must point to that host.
+// After the repair, only the earlier owner may keep it, and the client's neighbor cache must point to that host.
 func testSilentCutAndRepair(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	owner := lab.AwaitSettled(t)
@@ -50,9 +50,9 @@ func testSilentCutAndRepair(t *testing.T, proxy *viplab.Proxy) {
 	}
 	lab.beginObservation(t)
 	lab.LAN.Heal(t, owner.Namespace, viplab.Interface)
-	lab.awaitSoleOwner(t, other, "the cut is healed")
+	lab.awaitSoleOwner(t, owner, "the cut is healed")
 	lab.AwaitSettled(t)
-	lab.awaitClientsServedBy(t, other)
+	lab.awaitClientsServedBy(t, owner)
 	lab.assertClientsRecovered(t, "the cut is healed")
 	lab.assertTakeovers(t, "the cut is healed", 0)
 }
@@ -103,7 +103,7 @@ func switchPort(h *viplab.Host) netns.End {
 }
 
 // All frames from the owner to the other host are lost, including ARP replies. So the other host assumes that the owner is dead, and may
-// take the VIP. The owner still receives frames, so it would notice that, and give the VIP up. The test accepts either host as the owner,
+// take the VIP. The owner still receives frames, so it would notice that, and give way in the end. The test accepts either host as the owner,
 // as long as exactly one has the VIP.
 func testOneWayCut(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPairOnSwitch(t, proxy)
