@@ -286,7 +286,8 @@ func reportFaults(out io.Writer, opts options, results []*faultResult, jsonResul
 		if rival, measured := byFault[r.kind.key]["keepalived"]; measured && r.kind.isPromised && r.contender == "headgate" {
 			verdict = map[bool]string{true: "yes", false: "MISSED"}[r.lost <= rival.Lost]
 		}
-		table.Row(r.kind.key, r.contender, formatSpread(r.outagesMs), fmt.Sprintf("%d of %d", r.lost, r.open), formatSpread(r.noticedMs), verdict)
+		lost := fmt.Sprintf("%d of %d", r.lost, r.open)
+		table.Row(r.kind.key, r.contender, formatSpread(r.outagesMs), lost, formatSpread(r.noticedMs), verdict)
 	}
 	const notes = "each fault %d times, in %d labs at once; a new connection each %s; open connections send every 100 ms, and are lost\n" +
 		"after a reset or %s without a response; an outage ends at the latest %s after the repair\n" +

@@ -86,7 +86,7 @@ func main() {
 				"`percent` of one CPU that the first host gets meanwhile; 0: no limit")
 			flags.StringVar(&opts.router, "router", opts.router, "`software` of the BGP router: frr or bird; empty: no BGP")
 			flags.Func("hosts", "`sizes` of the groups in bgp_groups and group_limits, such as 2,16", opts.setSizes)
-			flags.StringVar(&opts.events, "events", "", "`regular expression` of the events to play, such as ^bgp_all/ or ^faults/headgate/; empty: all")
+			flags.StringVar(&opts.events, "events", "", "`regular expression` of the events, such as ^bgp_all/ or ^faults/headgate/; empty: all")
 		},
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {
 			results, err := measure(ctx, opts)

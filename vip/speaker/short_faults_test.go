@@ -199,7 +199,8 @@ func TestTheBetterHostWinsAfterAPartition(t *testing.T) {
 }
 
 func TestTheClientsReturnOnlyAfterTheirFlows(t *testing.T) {
-	for copyTime, wantReturn := range map[time.Duration]time.Duration{300 * time.Millisecond: 300 * time.Millisecond, time.Hour: flowCopyTimeout} {
+	for _, copyTime := range []time.Duration{300 * time.Millisecond, time.Hour} {
+		wantReturn := min(copyTime, flowCopyTimeout)
 		sim := startGroup(t, 2, newVIP("192.0.2.10"))
 		owner := sim.owner()
 		standby := sim.hostAfter(owner)

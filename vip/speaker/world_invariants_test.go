@@ -13,7 +13,8 @@ import (
 
 // These are the limits for a split brain, in which two hosts own the same VIP.
 const (
-	// maxSplitWithHeartbeats applies to owners that exchange heartbeats. It allows for a few lost heartbeats. The time to copy the flows is added.
+	// maxSplitWithHeartbeats applies to owners that exchange heartbeats. It allows for a few lost heartbeats.
+	// The time to copy the flows is added.
 	maxSplitWithHeartbeats = 400 * time.Millisecond
 	// maxSplitOnSameLink applies to owners on the same layer 2 network, even if they can only notice each other through ARP.
 	maxSplitOnSameLink = 10 * time.Second

@@ -103,8 +103,8 @@ func switchPort(h *viplab.Host) netns.End {
 }
 
 // All frames from the owner to the other host are lost, including ARP replies. So the other host assumes that the owner is dead, and may
-// take the VIP. The owner still receives frames, so it would notice that, and give way in the end. The test accepts either host as the owner,
-// as long as exactly one has the VIP.
+// take the VIP. The owner still receives frames, so it would notice that, and give way in the end.
+// The test accepts either host as the owner, as long as exactly one has the VIP.
 func testOneWayCut(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPairOnSwitch(t, proxy)
 	owner := lab.AwaitSettled(t)
