@@ -292,7 +292,8 @@ func reportFaults(out io.Writer, opts options, results []*faultResult, jsonResul
 	const notes = "each fault %d times, in %d labs at once; a new connection each %s; open connections send every 100 ms, and are lost\n" +
 		"after a reset or %s without a response; an outage ends at the latest %s after the repair\n" +
 		"keepalived_fast: advert_int %g; bgp_all_slow: BFD at 1 s × 4, vip.misses 60, vip.proxyTimeout 3s\n\n"
-	_, err := fmt.Fprintf(out, notes, opts.faultRepeats, opts.faultLabs, faultClientInterval, patience, aftermath, fastAdvertInterval.Seconds())
+	_, err := fmt.Fprintf(out, notes,
+		opts.faultRepeats, opts.faultLabs, faultClientInterval, patience, aftermath, fastAdvertInterval.Seconds())
 	if err != nil {
 		return err
 	}
