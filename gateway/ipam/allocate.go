@@ -157,6 +157,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 			continue
 		}
 		a.warnOfUnmetPreference(r)
+		a.warnOfOpenAddress(r)
 		lease := Lease{Owner: r.Key(), Assigned: r.assigned, Served: r.assigned}
 		keepsRequested := r.previousLease.Requested && len(r.assigned) > 0 && slices.Equal(r.assigned, r.previousLease.Assigned)
 		lease.Requested = r.Addresses.Pool != "" || len(r.Addresses.Wanted) > 0 || r.hasPreferred() || keepsRequested
@@ -190,15 +191,18 @@ func (a *allocator) keepCurrent(r *request) {
 		a.leaveToOtherController(r, currentIPs)
 		return
 	}
-	// The object keeps its addresses in any case. A conflict or a missing pool only causes a warning.
+	// The object keeps its addresses in any case. A conflict, or a pool that is gone or no longer admits it, only causes a warning.
 	for _, held := range r.current {
 		if err := a.checkSharable(r, held.Address); err != nil {
 			a.problems = append(a.problems, r.Warning(r.Addresses.Field, problem.AddressConflict,
 				err.Error()+"; until then both keep it, and a port that both have goes to the older one"))
 		}
-		if a.poolOf(held.Address) == nil {
+		if pool := a.poolOf(held.Address); pool == nil {
 			a.problems = append(a.problems, r.Warning(r.Addresses.Field, problem.AddressOutsidePools,
 				fmt.Sprintf("%s is in no pool any more, and stays in use; to give it up, ask for another address or pool", held.Address)))
+		} else if err := a.checkPoolAccess(pool, r); err != nil {
+			a.problems = append(a.problems, r.Warning(r.Addresses.Field, problem.AddressOutsidePools,
+				fmt.Sprintf("%s stays in use, although %v", held.Address, err)))
 		}
 		a.markInUse(r, held.Address)
 	}

@@ -31,11 +31,27 @@ func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
 				wanted, family, req.Kind, spec.Families[0])
 		}
 	}
+	private := a.firstPrivate(req.settledAddresses())
+	chosen, err := a.chooseForFamilies(req, private)
+	if !private.IsValid() && len(chosen) > 1 {
+		if private = a.firstPrivate(IPsOf(chosen)); private.IsValid() {
+			chosen, err = a.chooseForFamilies(req, private)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return chosen, a.checkAddressLimit(chosen)
+}
+
+// private is the object's address in a pool that is not open, or the zero value.
+func (a *allocator) chooseForFamilies(req *request, private netip.Addr) ([]model.ServiceAddress, error) {
+	spec := req.Addresses
 	var chosen []model.ServiceAddress
 	var firstErr error
 	for _, family := range spec.Families {
 		wanted := firstOfFamily(spec.Wanted, family)
-		candidate, err := a.chooseForFamily(req, family, wanted)
+		candidate, err := a.chooseForFamily(req, family, wanted, private)
 		if err == nil {
 			chosen = append(chosen, candidate)
 			continue
@@ -48,7 +64,7 @@ func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
 	if len(chosen) == 0 {
 		return nil, firstErr
 	}
-	return chosen, a.checkAddressLimit(chosen)
+	return chosen, nil
 }
 
 func firstOfFamily(addresses []netip.Addr, family snapshot.Family) netip.Addr {
@@ -82,7 +98,7 @@ func (a *allocator) checkAddressLimit(chosen []model.ServiceAddress) error {
 //  4. An address of another object with the same sharing key.
 //  5. An address that the object has released earlier, in the pool that it would get anyway.
 //  6. Any free address.
-func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted netip.Addr) (model.ServiceAddress, error) {
+func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted, private netip.Addr) (model.ServiceAddress, error) {
 	for _, current := range req.current {
 		inPool := req.Addresses.Pool == "" || req.Addresses.Pool == current.Pool
 		matchesRequest := !wanted.IsValid() || wanted == current.Address
@@ -94,6 +110,9 @@ func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted
 		return a.chooseWanted(req, wanted)
 	}
 	pools, err := a.poolsFor(req, family)
+	if private.IsValid() && req.Addresses.Pool == "" {
+		pools, err = a.poolsBeside(req, family, private, pools)
+	}
 	if err != nil {
 		return model.ServiceAddress{}, err
 	}

@@ -110,8 +110,7 @@ func comparePools(a, b Pool) int {
 		if p.Priority != 0 {
 			return p.Priority
 		}
-		restricted := len(p.Namespaces) > 0 || len(p.NamespaceSelectors) > 0 || len(p.Selectors) > 0
-		if restricted {
+		if p.isRestricted() {
 			return math.MaxInt - 1
 		}
 		return math.MaxInt

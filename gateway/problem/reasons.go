@@ -186,7 +186,7 @@ const (
 	AllocationFailed Reason = "AllocationFailed"
 	// AddressConflict: an older object has the same address, and the two do not agree to share it.
 	AddressConflict Reason = "AddressConflict"
-	// AddressOutsidePools: the pool of an address is gone; the address stays in use.
+	// AddressOutsidePools: an address stays in use, although its pool is gone or would no longer give it to the object.
 	AddressOutsidePools Reason = "AddressOutsidePools"
 	// ForeignStatus: another controller has given the load balancer an address.
 	ForeignStatus Reason = "ForeignStatus"
