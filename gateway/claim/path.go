@@ -167,6 +167,8 @@ type Backend struct {
 	PortNumber uint16
 	// Invalid says why the backend is unusable. The path then returns 503 on an Ingress, and 500 on an HTTPRoute.
 	Invalid string
+	// Intended lists the Services that a Gateway API rule names, if Invalid is set. They are "namespace/name", separated by spaces.
+	Intended string
 }
 
 func (b Backend) Port() string {

@@ -21,6 +21,10 @@ const (
 	Selects
 )
 
+// PolicyReferenceMark begins the words of Path.AccessFingerprint that stand for a rule's references to EdgePolicies. Whether such a policy
+// has a check is not known until it is attached.
+const PolicyReferenceMark = "policy:"
+
 // Protects reports whether the claim's path p has an access check. If the object references an EdgePolicy, that always counts as a check,
 // because a check may be added to the policy at any time.
 func (c *Claim) Protects(p *Path) bool {

@@ -112,6 +112,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.conflicts.AssignHostNames(changedHosts)
 	b.conflicts.UpdateCertificateOrders(changedHosts)
 	b.conflicts.BlockCheckBypasses(changedHosts)
+	b.conflicts.ReportChecksOfWiderHosts(changedHosts)
 
 	b.upstreams.Build()
 	b.certs.Collect()

@@ -260,6 +260,10 @@ type Route struct {
 	Withdrawn bool `json:"-"`
 	// SkipsLogin is set if the object requires a login, but the setting noAuthLocations exempts this route's path from that login.
 	SkipsLogin bool `json:"-"`
+	// Specificity ranks the matches of Gateway API rules within a tier. The greater value wins.
+	Specificity uint32 `json:"-"`
+	// IntendedServices lists the Services of a Gateway API rule that cannot be served, as "namespace/name" and separated by spaces.
+	IntendedServices string `json:"-"`
 }
 
 // HostOfRequest is a placeholder in Route.PeerHost. The proxy replaces it with the client's hostname, in lower case and without a port.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -145,10 +146,23 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 			p.Position = claim.Position{Rule: r.index, Index: i}
 			p.Match = match
 			p.AccessFingerprint = r.checksFingerprint
+			if p.Backend.Invalid != "" {
+				p.Backend.Intended = r.namedServices(ctx.meta.Namespace)
+			}
 			paths = append(paths, p)
 		}
 	}
 	return paths
+}
+
+func (r *requestRule) namedServices(namespace string) string {
+	var services []string
+	for _, b := range r.backends {
+		if valueOr(b.ref.Group, "") == "" && valueOr(b.ref.Kind, kindService) == kindService {
+			services = append(services, refKey(namespace, b.ref.Namespace, b.ref.Name).String())
+		}
+	}
+	return strings.Join(services, " ")
 }
 
 func (r *requestRule) findUnenforceableCheck(ctx *routeContext) string {

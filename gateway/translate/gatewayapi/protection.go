@@ -43,6 +43,10 @@ func accessFiltersFingerprint(position int, filters []gatewayv1.HTTPRouteFilter)
 		// Test the settings too, in case the filter's type is wrong.
 		if typeMayRestrict || f.ExternalAuth != nil || f.ExtensionRef != nil {
 			text, _ := json.Marshal(f) // cannot fail, because f was decoded from JSON
+			if ref := f.ExtensionRef; position == 0 && f.Type == gatewayv1.HTTPRouteFilterExtensionRef && ref != nil &&
+				ref.Group == snapshot.PolicyGroup && ref.Kind == snapshot.KindEdgePolicy {
+				fingerprint += claim.PolicyReferenceMark
+			}
 			fingerprint += fmt.Sprintf("%d:%.16x ", position, sha256.Sum256(text))
 		}
 	}

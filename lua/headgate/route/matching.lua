@@ -189,6 +189,15 @@ local function covers(rule, path)
 end
 _M.covers = covers
 
+local function placeholder_matches(self, placeholder, path)
+    if not placeholder.regex then
+        return covers(placeholder, path)
+    end
+    local found, _, err = self.path_find(path, placeholder.regex[1], REGEX_OPTIONS)
+    self.failure = self.failure or err
+    return found
+end
+
 --- Find a placeholder that overrides the winning rule.
 --
 -- Suppose that a rule for /admin has an invalid match. If the daemon just dropped the rule, requests for /admin would fall through to the
@@ -205,7 +214,7 @@ local function find_placeholder(self, host, path, winner, winner_position)
             break
         end
         local may_override = not winner or winner.namespace == placeholder.namespace
-        if may_override and covers(placeholder, path) then
+        if may_override and placeholder_matches(self, placeholder, path) then
             if not placeholder.meets_conditions or placeholder.meets_conditions(self) then
                 return placeholder
             end

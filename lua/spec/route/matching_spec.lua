@@ -96,6 +96,15 @@ describe("the hosts of a Gateway's listener", function()
         assert.equal(3, #test_router:chain(test_router:host_on(LISTENER, "a.test", config_version)))
     end)
 
+    it("let a placeholder with a regex take only the requests that it matches", function()
+        test_router = router.new({ hosts = hosts, re_find = function(path, pattern) return path:find("^" .. pattern) end })
+        local placeholder = page("regex", "/b/%d+$", "closed")
+        placeholder.rules[1].vague = true
+        store_object("closed", placeholder)
+        update_host("2", { "closed", "root" })
+        assert.same({ "closed", "root" }, { backend_for("/b/7"), backend_for("/b/c") })
+    end)
+
     it("keep their indexes only while no path changes", function()
         -- An update that changes only a backend must reuse the index of path prefixes.
         local function index() return test_router:host_on(LISTENER, "a.test", config_version).prefix end

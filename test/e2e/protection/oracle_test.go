@@ -17,6 +17,7 @@ import (
 type check struct {
 	*filter
 	configuredBy *object // nil if the gateway's configuration sets the filter
+	isHidden     bool    // its rule has lost the request to a more specific hostname
 }
 
 func (c check) String() string {
@@ -64,6 +65,9 @@ func (s scene) findViolation(req request, got outcome, coverage tally) string {
 	refusedBy := s.mustRefuse(req, routedPath)
 	if refusedBy != nil {
 		coverage[refusedBy.name+" refuses"]++
+		if refusedBy.isHidden {
+			coverage[hiddenCheckRefuses]++
+		}
 		if by := refusedBy.configuredBy; by != nil && slices.Contains(by.hosts, widerThanListener) {
 			coverage["a route that is wider than its listener refuses"]++
 		}
@@ -201,7 +205,10 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 			}
 		}
 		if refusedBy == nil {
-			return nil
+			if refusedBy = s.failedHiddenCheck(winner, req, path); refusedBy == nil {
+				return nil
+			}
+			refusedBy.isHidden = true
 		}
 	}
 	return refusedBy
@@ -241,12 +248,12 @@ func (s scene) yieldsToOtherNamespace(candidate choice, req request, path string
 
 func (s scene) checksOn(candidate choice, req request) (all []check) {
 	for _, f := range slices.Concat(candidate.object.filters, candidate.rule.filters) {
-		all = append(all, check{f, candidate.object})
+		all = append(all, check{filter: f, configuredBy: candidate.object})
 	}
 	if candidate.crossesNamespaces(candidate.rule) {
 		referenceGrant := s.find(grant, candidate.object.dependsOn)[0]
 		if !referenceGrant.permissive {
-			all = append(all, check{missingGrant, candidate.object})
+			all = append(all, check{filter: missingGrant, configuredBy: candidate.object})
 		}
 	}
 	for _, neighbour := range candidate.neighbours {
@@ -270,7 +277,7 @@ func (s scene) checksOn(candidate choice, req request) (all []check) {
 				applies = neighbour.kind == gateway && referencesPolicy(f)
 			}
 			if applies {
-				all = append(all, check{f, neighbour})
+				all = append(all, check{filter: f, configuredBy: neighbour})
 			}
 		}
 	}
@@ -279,7 +286,7 @@ func (s scene) checksOn(candidate choice, req request) (all []check) {
 			return slices.ContainsFunc(f.overriddenBy, func(name string) bool { return own.annotations[name] != "" })
 		})
 		if slices.Contains(f.appliesTo, candidate.kind) && !replaced {
-			all = append(all, check{f, nil})
+			all = append(all, check{filter: f})
 		}
 	}
 	return where(all, func(applied check) bool { return applied.admits != nil })
@@ -350,7 +357,7 @@ func (s scene) checkProtecting(service string) *check {
 			})
 			for _, f := range slices.Concat(o.filters, r.filters) {
 				if attached && f.admits != nil && !f.isBan {
-					return &check{f, o}
+					return &check{filter: f, configuredBy: o}
 				}
 			}
 		}
@@ -439,6 +446,9 @@ func (s scene) promisesToServe(winner choice, req request, path string) bool {
 	checks := s.checksOn(winner, req)
 	// The Service "missing" does not exist.
 	if winner.unsure || strings.HasSuffix(winner.backends[0], "/missing") || s.firstFailedCheck(winner, checks, req, path) != nil {
+		return false
+	}
+	if s.mayCloseForHiddenCheck(winner, req) {
 		return false
 	}
 	for _, check := range where(checks, func(applied check) bool { return referencesPolicy(applied.filter) }) {

@@ -23,7 +23,8 @@ type choice struct {
 	rule
 	neighbours []*object // all Ingresses of the same host, or the route's Gateway
 	losers     []loser
-	unsure     bool // the manual does not say whether the request is served
+	outranked  []choice // more specific matches that have lost to its hostname, on a listener that narrows both to one name
+	unsure     bool     // the manual does not say whether the request is served
 }
 
 // loser is a matching rule that lost a conflict. If it has access control, the gateway may have to reject the request.
@@ -227,6 +228,16 @@ func (r rule) matchesLiterally(requestPath string) bool {
 	return ifElse(r.match == exact, requestPath == r.path, hasPathPrefix(requestPath, r.path))
 }
 
+func (r rule) matchesRequest(req request, requestPath string) bool {
+	pathMatches := r.match == regex && matchesRegex("^(?:"+r.path+")$", requestPath) || r.matchesLiterally(requestPath)
+	return pathMatches && (r.method == "" || r.method == req.method) && (!r.needsBeta || req.betaHeader)
+}
+
+// The path counts most, then a method match (2 points), then a header match (1 point). The factor 4 outweighs both together.
+func (r rule) score() int {
+	return r.rank()*4 + ifElse(r.method != "", 2, 0) + ifElse(r.needsBeta, 1, 0)
+}
+
 var regexCache sync.Map
 
 // matchesRegex uses Go's regexp, which agrees with PCRE on all generated patterns. (?s) lets "." match a line feed, because backends
@@ -242,29 +253,26 @@ func matchesRegex(pattern, requestPath string) bool {
 // bestHTTPRouteRule returns the best matching HTTPRoute rule. routesByHostname groups the routes by hostname, with the most specific
 // hostname first. The first group that has a matching rule decides. Ties go to the oldest route, and then to its first rule.
 func bestHTTPRouteRule(req request, requestPath string, gw *object, routesByHostname ...[]*object) (best choice) {
-	// The path counts most, then a method match (2 points), then a header match (1 point). The factor 4 outweighs both together.
-	score := func(r rule) int { return r.rank()*4 + ifElse(r.method != "", 2, 0) + ifElse(r.needsBeta, 1, 0) }
 	var forbidden []choice
-	for _, objects := range routesByHostname {
+	for group, objects := range routesByHostname {
 		for _, o := range objects {
 			for _, r := range o.rules {
-				regexMatches := r.match == regex && matchesRegex("^(?:"+r.path+")$", requestPath)
-				pathMatches := regexMatches || r.matchesLiterally(requestPath)
-				methodMatches := r.method == "" || r.method == req.method
-				headerMatches := !r.needsBeta || req.betaHeader
-				if !pathMatches || !methodMatches || !headerMatches {
+				if !r.matchesRequest(req, requestPath) {
 					continue
 				}
 				c := choice{object: o, rule: r, neighbours: []*object{gw}}
 				switch {
 				case gw.forbidsPath(o.namespace, r.path):
 					forbidden = append(forbidden, c)
-				case best.object == nil || score(r) > score(best.rule):
+				case best.object == nil || r.score() > best.score():
 					best = c
 				}
 			}
 		}
 		if best.object != nil {
+			if isNarrowedByListener := group > 0; isNarrowedByListener {
+				best.outranked = outrankedBy(best, req, requestPath, routesByHostname[group+1:])
+			}
 			break
 		}
 	}

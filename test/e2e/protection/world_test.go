@@ -173,6 +173,11 @@ func (w *world) createRoute() {
 	if w.delegatedPaths != nil && w.routesCreated == 2 {
 		o.namespace = w.namespaces[1]
 	}
+	// The first route is then likely to hide a check of the second.
+	getsHiddenCheck := w.ranksByHostname() && w.delegatedPaths == nil && w.routesCreated == 2
+	if getsHiddenCheck {
+		o.namespace = w.objects[len(w.objects)-1].namespace
+	}
 	o.hosts = w.drawHosts(o.kind)
 	// The first route usually has an unprotected "/", as real sites do. It receives any request that slips past a protected rule.
 	isOpenRoot := w.routesCreated == 1 && !w.oneIn(4)
@@ -187,6 +192,12 @@ func (w *world) createRoute() {
 	for range w.IntN(4) {
 		if alwaysGetsFilter || w.oneIn(8) {
 			o.filters = w.withRandomFilter(o.filters, o.kind, isObjectFilter)
+		}
+	}
+	if getsHiddenCheck {
+		isCheck := func(f *filter) bool { return isRuleFilter(f) && f.admits != nil }
+		for i := range o.rules {
+			o.rules[i].filters = w.withRandomFilter(o.rules[i].filters, httpRoute, isCheck)
 		}
 	}
 	if w.focus != nil {
@@ -233,9 +244,11 @@ func (w *world) drawHosts(k kind) []string {
 	if w.number == 0 {
 		return []string{""}
 	}
-	// Some worlds have routes that the listener narrows to one hostname, so that only their own hostnames rank them.
-	if w.number%8 >= 5 && slices.Equal(w.routeKinds, httpRoutes) {
-		return []string{pick(w, "a."+w.domain, "*."+w.domain, "*."+w.domain, widerThanListener, widerThanListener, "")}
+	if w.ranksByHostname() {
+		if isOpenRoot := w.routesCreated == 1; isOpenRoot {
+			return []string{pick(w, "*."+w.domain, "*."+w.domain, widerThanListener)}
+		}
+		return []string{pick(w, "a."+w.domain, "*."+w.domain, widerThanListener, widerThanListener, "", "")}
 	}
 	if k == httpRoute && w.oneIn(10) {
 		return []string{""}
@@ -245,6 +258,11 @@ func (w *world) drawHosts(k kind) []string {
 		hosts = append(hosts, label+"."+w.domain)
 	}
 	return hosts
+}
+
+// Some worlds have routes that the listener narrows to one hostname, so that only their own hostnames rank them.
+func (w *world) ranksByHostname() bool {
+	return w.number%8 >= 5 && slices.Equal(w.routeKinds, httpRoutes)
 }
 
 const widerThanListener = "*.test"
@@ -294,6 +312,8 @@ func (w *world) drawBackends(o *object) []string {
 	// In a world with delegation, the second namespace's routes always use their Service "web", which no route of the first namespace uses. So
 	// an arrival at that Service shows that a route of the second namespace has won.
 	case w.delegatedPaths != nil && o.namespace == w.namespaces[1]:
+		return []string{o.namespace + "/web"}
+	case w.ranksByHostname() && !w.oneIn(4): // Such routes hide each other's checks only if they share a Service.
 		return []string{o.namespace + "/web"}
 	case w.oneIn(25):
 		return []string{o.namespace + "/missing"}

@@ -164,11 +164,12 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 		result = cached
 	} else {
 		servedRules := protection.RulesOf(key, host.Routes)
-		baseline := protection.Baseline{Checks: st.CommonChecksIn(key.Class), Policies: st.Options.PoliciesOf(string(key.Class))}
+		baseline := st.baselineOf(key)
 		hidden := st.hiddenRules(host, servedRules, result.conflicts)
 		findings := protection.FindGaps(servedRules, hidden, baseline, st.Options.Listeners)
+		findings.AddGapsBetweenTiers(servedRules, baseline)
 		result.host = st.withClosings(host, findings)
-		result.gaps = append(protection.GapsBetweenTiers(servedRules, baseline), findings.Gaps...)
+		result.gaps = findings.Gaps
 	}
 	// Store the result if it differs from what the previous build has put into the model. Also overwrite a host that an earlier stage has
 	// rebuilt, because that version still has its gaps.
@@ -182,6 +183,10 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 	}
 	st.gapCheckResults[key] = result
 	st.AllProblems.Replace("gaps", key.Text(), st.gapProblems(host.Name, result.gaps))
+}
+
+func (st *Stage) baselineOf(key model.HostKey) protection.Baseline {
+	return protection.Baseline{Checks: st.CommonChecksIn(key.Class), Policies: st.Options.PoliciesOf(string(key.Class))}
 }
 
 func (st *Stage) hiddenRules(host *model.Host, servedRules []protection.Rule, conflicts []core.HostConflict) []protection.Hidden {
@@ -303,7 +308,7 @@ func (st *Stage) widerHostsOfLoser(conflict core.HostConflict) []*model.Host {
 // A "closing" describes some requests that a route must reject, such as those for /admin on the route "/". findings.Closings has the
 // closings of each route, and a route in findings.FullyClosed must reject all its requests.
 func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *model.Host {
-	if len(findings.Closings)+len(findings.FullyClosed) == 0 {
+	if len(findings.Closings)+len(findings.FullyClosed)+len(findings.Blocks) == 0 {
 		return host
 	}
 	hostCopy := *host
@@ -312,6 +317,7 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 		if protectedSource, isFullyClosed := findings.FullyClosed[r]; isFullyClosed {
 			hostCopy.Routes[i] = &model.Route{
 				Match: r.Match, Variant: r.Variant, Rule: r.Rule, Checks: r.Checks, Profile: st.DefaultProfile, Source: r.Source, Yields: r.Yields,
+				Specificity: r.Specificity,
 				Unavailable: fmt.Sprintf("%s restricts access to its requests, and it lacks that check", versions.KeyOfSource(protectedSource)),
 			}
 		} else if findings.Closings[r] != nil {
@@ -329,13 +335,18 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 		clear(findings.Closings)
 		return st.withClosings(host, findings)
 	}
+	hostCopy.Routes = st.withBlocks(hostCopy.Routes, findings.Blocks)
 	return &hostCopy
 }
 
 func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []problem.Problem {
+	if len(gaps) == 0 {
+		return nil
+	}
 	type pair struct {
 		servingObject, protectedObject claim.Key
 		closed                         bool // The requests are rejected. Otherwise the gap is only reported.
+		betweenTiers                   bool // Such a gap has another remedy than any other between the same objects.
 	}
 	firstGapByPair := map[pair]protection.Gap{}
 	for _, gap := range gaps {
@@ -343,6 +354,7 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 			servingObject:   versions.KeyOfSource(gap.Served.Source),
 			protectedObject: versions.KeyOfSource(gap.Protected.Source),
 			closed:          gap.Closed,
+			betweenTiers:    gap.Why == protection.ByLowerTier,
 		}
 		if _, seen := firstGapByPair[p]; !seen {
 			firstGapByPair[p] = gap
@@ -381,6 +393,11 @@ func describeGap(name model.HostName, gap protection.Gap) (problem.Reason, strin
 		message += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
 	case gap.Why == protection.ByWholeSegments:
 		reason, message = describeTraefikPrefixGap(name, gap)
+	case gap.Why == protection.ByNarrowerHost || gap.Why == protection.ByNarrowerListener:
+		reason, message = problem.ProtectionNotInForce, describeGapOfWiderHost(name, gap)
+	case gap.Why == protection.ByLowerTier && gap.Closed:
+		message += " because its spec.hostnames are more specific, and lacks that check; give both routes the same hostnames; " +
+			"until then they get 503"
 	case gap.Why == protection.ByLowerTier:
 		reason = problem.ProtectionNotInForce
 		message += " because its spec.hostnames are more specific, so that access control is not in force; give both routes the same hostnames"

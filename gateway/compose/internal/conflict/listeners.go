@@ -2,7 +2,6 @@ package conflict
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -18,10 +17,12 @@ type listenerOwner struct {
 	field   string
 	created time.Time
 	gateway snapshot.Key // the Gateway itself, or the parent of the ListenerSet
+	host    model.HostName
+	port    uint16
 }
 
 func ownerOf(l *placement.Listener) listenerOwner {
-	return listenerOwner{Object: l.Owner, field: l.Field, created: l.Created, gateway: l.Gateway.Key}
+	return listenerOwner{Object: l.Owner, field: l.Field, created: l.Created, gateway: l.Gateway.Key, host: l.Host, port: l.Port}
 }
 
 // UpdateListeners notes which hostnames must be assigned again after a placement.
@@ -34,14 +35,23 @@ func (st *Stage) UpdateListeners(change placement.Change) {
 				owners[l.ID] = ownerOf(l)
 			}
 		}
-		assignment.stale = assignment.stale || assignment.gateways != placed.Model || !maps.Equal(assignment.listenerOwners, owners)
+		for _, known := range []map[model.ListenerID]listenerOwner{owners, assignment.listenerOwners} {
+			for id := range known {
+				if owners[id] != assignment.listenerOwners[id] {
+					st.movedListeners[id] = struct{}{}
+				}
+			}
+		}
+		assignment.stale = assignment.stale || assignment.gateways != placed.Model || len(st.movedListeners) > 0
 		assignment.listenerOwners = owners
 	}
 	for _, l := range change.Removed {
+		st.movedListeners[l.ID] = struct{}{}
 		delete(assignment.listenerOwners, l.ID)
 		assignment.amendedNames = append(assignment.amendedNames, l.Host)
 	}
 	for _, l := range change.Added {
+		st.movedListeners[l.ID] = struct{}{}
 		assignment.listenerOwners[l.ID] = ownerOf(l)
 		assignment.amendedNames = append(assignment.amendedNames, l.Host)
 	}

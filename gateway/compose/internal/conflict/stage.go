@@ -23,6 +23,8 @@ type Stage struct {
 	solverHosts map[model.HostName]map[model.ListenerID]*model.Host
 	// gapCheckResults caches the result of the check for gaps, by host.
 	gapCheckResults map[model.HostKey]*gapCheckResult
+	guarded         guardedHosts
+	movedListeners  map[model.ListenerID]struct{} // those that this build has added, removed or changed
 	// hosts is the sorted list of hosts in the previous model.
 	hosts []*model.Host
 }
@@ -40,6 +42,8 @@ func New(
 		assignment:      hostNameAssignment{reservations: map[model.HostName][]reservation{}},
 		solverHosts:     map[model.HostName]map[model.ListenerID]*model.Host{},
 		gapCheckResults: map[model.HostKey]*gapCheckResult{},
+		guarded:         guardedHosts{},
+		movedListeners:  map[model.ListenerID]struct{}{},
 	}
 }
 

@@ -1,6 +1,7 @@
 package protection
 
 import (
+	"slices"
 	"strings"
 
 	"headgate/gateway/claim"
@@ -97,6 +98,35 @@ func (b Baseline) Weaker(route, other *model.Route) bool {
 	strengthOfOther := StrengthOf(b.ownChecks(other))
 	hasMoreThanRateLimits := strengthOfOther > claim.Limits // A missing rate limit alone does not count here.
 	return hasMoreThanRateLimits && StrengthOf(b.ownChecks(route)) < strengthOfOther
+}
+
+// strongestMissing returns the strength of the strongest entry of wanted that checks lacks. The baseline does not count.
+func (b Baseline) strongestMissing(checks, wanted string) claim.Strength {
+	strongest := claim.Unchecked
+	for entry := range strings.SplitAfterSeq(strings.TrimSuffix(wanted, b.Checks), separator) {
+		if !Includes(checks, entry) && !includesFilters(checks, entry) {
+			strongest = max(strongest, StrengthOf(entry))
+		}
+	}
+	return strongest
+}
+
+// includesFilters compares the last entries of two Gateway API rules, which have one word for each filter. A reference to a policy is
+// skipped, because a policy with a check has an entry of its own.
+func includesFilters(checks, wanted string) bool {
+	namespace, filters, _ := strings.Cut(wanted, "/")
+	ownNamespace, ownFilters, _ := strings.Cut(checks[strings.LastIndex(checks, separator)+1:], "/")
+	for filter := range strings.FieldsSeq(filters) {
+		isPresent := ownNamespace == namespace && slices.Contains(strings.Fields(ownFilters), filter)
+		if !isPresent && !strings.HasPrefix(filter, claim.PolicyReferenceMark) {
+			return false
+		}
+	}
+	return filters != ""
+}
+
+func (b Baseline) lacksChecksOf(served, protected *Rule) bool {
+	return b.strongestMissing(served.Checks, protected.Checks) > claim.Unchecked
 }
 
 func (b Baseline) ownChecks(route *model.Route) string {

@@ -44,7 +44,7 @@ type Hidden struct {
 	// Name and Port, if set, limit the rules to the requests for that hostname and port.
 	Name model.HostName
 	Port uint16
-	Why  hidingReason
+	Why  HidingReason
 	// SameMatch is set if the rules have lost to a rule with an identical match, such as two Ingresses that both claim /admin.
 	SameMatch bool
 	// regexLength is set for ByInvalidRegex. It is the length that the regular expression would probably have without its mistake.
@@ -72,12 +72,13 @@ func StringPrefix(route *model.Route) Hidden {
 	return Hidden{Rules: []Rule{rule}, Why: ByWholeSegments}
 }
 
-type hidingReason uint8
+// HidingReason says why a protected rule does not get its requests.
+type HidingReason uint8
 
-// The values of hidingReason.
+// The values of HidingReason.
 const (
 	// ByWithdrawn means that a withdrawn route takes the rule's requests.
-	ByWithdrawn hidingReason = iota
+	ByWithdrawn HidingReason = iota
 	// ByConflict means that the rule has lost a conflict against an older object.
 	ByConflict
 	// ByRightfulWinner is like ByConflict, but the winner may keep the requests, so the gap is only reported. The winner is either an earlier
@@ -89,15 +90,19 @@ const (
 	ByInvalidRegex
 	// ByWholeSegments means that the rule was written for a gateway in which /admin also matches /admin.php, which it does not in headgate.
 	ByWholeSegments
-	// ByLowerTier means that a route with a more specific hostname of its own goes first. Gateway API demands that, so it is only reported.
+	// ByLowerTier means that a route with a more specific hostname of its own goes first, on a listener that narrows both to one name.
 	ByLowerTier
+	// ByNarrowerHost means that the rule is on a wildcard or has no hostname, and another host has a more specific name.
+	ByNarrowerHost
+	// ByNarrowerListener means that the requests go to another listener of the Gateway, which has a more specific hostname.
+	ByNarrowerListener
 )
 
 // Gap is a route that gets requests which another rule protects.
 type Gap struct {
 	Served, Protected *model.Route
 	Closed            bool // The requests are rejected. Otherwise the gap is only reported.
-	Why               hidingReason
+	Why               HidingReason
 }
 
 // Findings are the gaps of one host, and how they are closed.
@@ -107,6 +112,7 @@ type Findings struct {
 	Closings map[*model.Route][]model.Closing
 	// FullyClosed has the routes that must refuse all requests, each with the object that it would leave unprotected.
 	FullyClosed map[*model.Route]model.Source
+	Blocks      []Block
 }
 
 // FindGaps compares the rules that a host serves with the protected rules that they hide.
@@ -337,10 +343,7 @@ func (f *gapFinder) closeGap(served *Rule, hidden *Hidden, protectedIndex int, c
 		return
 	}
 	protected := &hidden.Rules[protectedIndex]
-	closing := model.Closing{
-		Host: hidden.Name, Match: protected.match,
-		For: model.Source{Kind: protected.Source.Kind, Namespace: protected.Source.Namespace, Name: protected.Source.Name},
-	}
+	closing := model.Closing{Host: hidden.Name, Match: protected.match, For: objectOf(protected.Source)}
 	f.comparisons += protectedIndex // The loop below looks at all earlier rules.
 	if f.comparisons > maxComparisons {
 		f.recordUncompared(protected, hidden)
@@ -419,10 +422,9 @@ func (f *gapFinder) closeForUncompared() {
 
 // closeUncomparedHost fails closed: it makes every served route reject the requests for one hostname and port.
 func (f *gapFinder) closeUncomparedHost(host uncomparedHost) {
-	source := host.protected.Source
 	closing := model.Closing{
 		Host: host.name, Port: host.port, Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
-		For: model.Source{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name},
+		For: objectOf(host.protected.Source),
 	}
 	rejectsEverything := host.name == "" && host.port == 0
 	for _, r := range f.served {
@@ -435,6 +437,10 @@ func (f *gapFinder) closeUncomparedHost(host uncomparedHost) {
 			f.FullyClosed[r.Route] = closing.For
 		}
 	}
+}
+
+func objectOf(source model.Source) model.Source {
+	return model.Source{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name}
 }
 
 // closingsBytes returns an upper bound on the proxy memory that the closings need.

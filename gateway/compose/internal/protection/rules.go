@@ -2,6 +2,7 @@ package protection
 
 import (
 	"math"
+	"slices"
 	"strings"
 
 	"headgate/gateway/compose/internal/urlmatch"
@@ -68,6 +69,31 @@ func (r *Rule) overlaps(other *Rule) bool {
 		return rest[0] == '/' // /a overlaps /a/b, but not /ab.
 	}
 	return !r.hasType(model.PathExact) // An exact path matches nothing longer, but a regex or a plain string prefix may.
+}
+
+// excludes reports whether two rules with overlapping paths certainly match no request in common, because they differ in letter case, in
+// the method, or in the value of a header or query parameter.
+func (r *Rule) excludes(other *Rule) bool {
+	if !r.hasType(model.PathRegex) && !other.hasType(model.PathRegex) {
+		own, theirs := r.match.Path.Value, other.match.Path.Value
+		if common := min(len(own), len(theirs)); own[:common] != theirs[:common] {
+			return true
+		}
+	}
+	own, theirs := r.match.When, other.match.When
+	if own == nil || theirs == nil {
+		return false
+	}
+	methodsDiffer := own.Method != "" && theirs.Method != "" && own.Method != theirs.Method
+	return methodsDiffer || contradict(own.Headers, theirs.Headers) || contradict(own.Query, theirs.Query)
+}
+
+func contradict(own, theirs []model.ValueMatch) bool {
+	return slices.ContainsFunc(own, func(a model.ValueMatch) bool {
+		return slices.ContainsFunc(theirs, func(b model.ValueMatch) bool {
+			return a.Name == b.Name && a.Type == model.ValueExact && b.Type == model.ValueExact && a.Value != b.Value
+		})
+	})
 }
 
 // covers reports whether r certainly matches every request that other matches.

@@ -124,13 +124,17 @@ func (b *ruleBuilder) buildPart(
 			r.Checks = b.ChecksOfPath(entry, firstVariant)
 			r.Withdrawn = firstVariant.Withdrawn
 			r.Yields = firstVariant.DelegatedPrefixes
+			r.Specificity = specificityOf(&firstVariant.Match)
+			if r.Source.Service == "" && r.Unavailable != "" {
+				r.IntendedServices = intendedServices(entry, host, paths[:variantCount])
+			}
 			if r.Checks != b.CommonChecks {
 				part.protectedRouteCount++
 			}
 			if r.Withdrawn {
 				part.withdrawnRouteCount++
 			}
-			ranked := rankedRoute{route: r, Part: part, rank: rankOf(&firstVariant.Match), index: len(part.routes)}
+			ranked := rankedRoute{route: r, Part: part, rank: rankOf(r), index: len(part.routes)}
 			part.routes = append(part.routes, ranked)
 		}
 		part.cost += matchCost(routes, filterBytes)

@@ -2,7 +2,6 @@ package rulehost
 
 import (
 	"cmp"
-	"slices"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
@@ -11,13 +10,9 @@ import (
 type rankedRoute struct {
 	route *model.Route
 	Part  *Part
-	rank  matchRank
-	index int // the position within its object
+	rank  uint64 // the inverted tier, followed by the specificity; the greater one wins
+	index int    // the position within its object
 }
-
-// matchRank holds the negated tier, the class of the path, the path's length, whether there is a method, the number of headers, and the
-// number of query parameters. Ranks are compared from left to right, and the greater one wins.
-type matchRank [6]int32
 
 // These are the classes of paths, lowest precedence first. Gateway API does not define the precedence of regexes. They rank above prefixes
 // here, because a short prefix would otherwise hide them.
@@ -32,7 +27,10 @@ const (
 	classExact
 )
 
-func rankOf(m *claim.Match) matchRank {
+func rankOf(r *model.Route) uint64 { return uint64(^r.Match.Tier)<<32 | uint64(r.Specificity) }
+
+// specificityOf packs the criteria of Gateway API into one number. Each field is wider than the largest value that the API allows.
+func specificityOf(m *claim.Match) (specificity uint32) {
 	class := classPrefix
 	switch {
 	case m.Exact:
@@ -58,12 +56,15 @@ func rankOf(m *claim.Match) matchRank {
 		// all valid matches with the same path, whose methodRank is 0 or 1.
 		methodRank = 2
 	}
-	return matchRank{-int32(m.Tier), int32(class), int32(len(m.Value)), int32(methodRank), int32(headers), int32(queryParams)}
+	for _, field := range [...]struct{ value, bits int }{{class, 3}, {len(m.Value), 15}, {methodRank, 2}, {headers, 6}, {queryParams, 6}} {
+		specificity = specificity<<field.bits | uint32(min(field.value, 1<<field.bits-1))
+	}
+	return specificity
 }
 
 // comparePrecedence sorts routes so that the first one that matches a request is the one that should get it.
 func comparePrecedence(a, b *rankedRoute) int {
-	if order := slices.Compare(b.rank[:], a.rank[:]); order != 0 { // b before a, because the greater rank comes first
+	if order := cmp.Compare(b.rank, a.rank); order != 0 { // b before a, because the greater rank comes first
 		return order
 	}
 	return cmp.Or(compareParts(a.Part, b.Part), cmp.Compare(a.index, b.index))

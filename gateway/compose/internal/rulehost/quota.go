@@ -72,6 +72,7 @@ func (st *Stage) overQuotaPlaceholder(first *rankedRoute) *model.Route {
 		Match:       model.Match{Path: path, Vague: true, Tier: first.route.Match.Tier},
 		Unavailable: routing.NoRoomInHost,
 		Checks:      first.route.Checks,
+		Specificity: first.route.Specificity,
 		Profile:     st.DefaultProfile,
 		Source:      first.Part.Version.Source(),
 	}

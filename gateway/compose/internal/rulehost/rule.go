@@ -98,6 +98,30 @@ func (st *Stage) failingRoute(version *versions.Version, path *claim.Path, match
 	}
 }
 
+// intendedServices also reads the newest version, because a path that only that version protects is served without its backends.
+func intendedServices(entry *core.Entry, host model.HostKey, variants []claim.Path) string {
+	var services []string
+	add := func(p *claim.Path) {
+		if p.Backend.Intended != "" {
+			services = append(services, p.Backend.Intended)
+		} else if p.Backend.Service != "" {
+			services = append(services, entry.Served.ServiceOf(p.Backend).String())
+		}
+	}
+	for i := range variants {
+		add(&variants[i])
+	}
+	if newest := entry.Newest.Host(host); services == nil && newest != nil && entry.Newest != entry.Served {
+		match := entry.Served.MatchKeyOf(&variants[0])
+		for i := range newest.Paths {
+			if p := &newest.Paths[i]; p.Value == variants[0].Value && entry.Newest.MatchKeyOf(p) == match {
+				add(p)
+			}
+		}
+	}
+	return strings.Join(services, " ")
+}
+
 func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, path claim.Path, match model.Match) (route *model.Route, perHost bool) {
 	why := cmp.Or(path.UnservableReason, path.Filters.Invalid, path.Filters.AttachedPolicies().ClosedReason, b.Restrictions.FailClosedReason)
 	if why != "" {
