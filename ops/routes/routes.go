@@ -50,6 +50,8 @@ type Route struct {
 	Unavailable       string `json:"unavailable,omitempty"`
 	Invalid           bool   `json:"invalid,omitempty"` // the error has the status 500 instead of 503
 	PartlyUnavailable bool   `json:"partly,omitempty"`  // only some of the route's backends return the error
+	// ShadowedBy names the object, as "Kind namespace/name", whose rule goes first and takes all requests of this route.
+	ShadowedBy string `json:"shadowedBy,omitempty"`
 	// Traffic is counted together for all paths with the same host, object and Service port.
 	Traffic traffic.Figures `json:"traffic"`
 	// Problems lists the problems of the route's object, Service, certificate and policies.
@@ -112,6 +114,9 @@ func (t Table) Describe(hit Hit) Route {
 	if port := t.portOf(out.Listener); port != nil {
 		out.Port = port.Address.Port()
 		out.TLS = port.Scheme == model.HTTPS
+	}
+	if shadow := hit.shadows.find(hit.position); shadow != nil {
+		out.ShadowedBy = shadow.Source.Kind + " " + routecheck.SourceName(shadow)
 	}
 	t.addVariants(&out, hit)
 	out.Cause, out.Severity = t.worstCause(hit, out.Problems)

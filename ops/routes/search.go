@@ -30,11 +30,13 @@ type Hit struct {
 	route *model.Route
 	// variants holds all routes of the same rule, starting with route. A rule that splits its traffic has one route per backend.
 	variants  []*model.Route
+	position  int
+	shadows   *shadowIndex // shared by the hits of one host
 	sortValue float64
 }
 
-func hitAt(h *model.Host, at int) Hit {
-	return Hit{host: h, route: h.Routes[at], variants: model.Variants(h.Routes[at:])}
+func hitAt(h *model.Host, at int, shadows *shadowIndex) Hit {
+	return Hit{host: h, route: h.Routes[at], variants: model.Variants(h.Routes[at:]), position: at, shadows: shadows}
 }
 
 // Search returns the first limit routes that match q, and the total number of matches. It fails only if q is invalid.
@@ -62,8 +64,9 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 			}
 			return t.unavailableReason(r) != "" || t.faultOf(h, r) != "" || len(t.problemsOfRoute(h, r)) > 0
 		}
+		shadows := newShadowIndex(h)
 		for i, r := range h.Routes {
-			hit := hitAt(h, i)
+			hit := hitAt(h, i, shadows)
 			// A rule with several variants is listed once, at its first variant.
 			if r.Variant.ContinuesRule() || !slices.ContainsFunc(hit.variants, matchesQuery) {
 				continue

@@ -40,7 +40,7 @@ func (t Table) Find(want Route) (hit Hit, found bool) {
 		sameObject := want.Object == "" || want.Object == routecheck.SourceName(route)
 		sameConditions := redactedConditions(route) == want.When || route.Match.When.String() == want.When
 		if sameObject && sameConditions {
-			return hitAt(host, i), true
+			return hitAt(host, i, newShadowIndex(host)), true
 		}
 	}
 	return Hit{}, false

@@ -1881,6 +1881,7 @@ export interface RoutesRoute {
   unavailable?: string;
   invalid?: boolean;
   partly?: boolean;
+  shadowedBy?: string;
   traffic: TrafficFigures;
   problems?: AdminProblem[];
   cause?: string;

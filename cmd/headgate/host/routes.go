@@ -19,7 +19,8 @@ func newRoutes() *cobra.Command {
 		Use:   "routes [HOSTNAME]",
 		Short: "List the hostnames and paths that are served",
 		Long: `routes lists the paths of all Ingresses, HTTPRoutes and GRPCRoutes, with their Service ports. STATE names the most serious fault
-of a route. It covers only the requests that have failed on this host.
+of a route. It covers only the requests that have failed on this host. A route is shadowed if a rule of higher precedence takes
+all its requests.
 
 With a hostname, routes lists the paths of that name, of matching wildcards, and of rules for any host (*). It also prints the
 errors and warnings of their objects. 'headgate explain URL' shows which path gets a request.

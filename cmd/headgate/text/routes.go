@@ -80,6 +80,13 @@ func routeBackends(r routes.Route) string {
 }
 
 func routeState(r routes.Route) string {
+	if r.ShadowedBy == "" {
+		return routeFault(r)
+	}
+	return "shadowed by " + r.ShadowedBy + ifElse(r.Cause != "", "; "+routeFault(r), "")
+}
+
+func routeFault(r routes.Route) string {
 	if r.Cause == "" {
 		return cmp.Or(r.Unavailable, "ok") // A daemon of release 0.5 names no cause.
 	}
