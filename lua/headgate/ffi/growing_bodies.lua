@@ -51,13 +51,18 @@ function _M.new(deps)
     -- while the request is alive, and nginx sets it when the request ends (see watch() below). A body has these fields:
     --   request, has_room  the nginx request, and the callback that was passed to watch()
     --   bytes              the size of the request at the last poll
-    --   stopped            true once has_room has returned false
+    --   stopped            true once the body is complete, or has_room has returned false
+    -- A stopped body stays until its request has ended, because nginx still writes to ended_at.
     local watched_bodies = {}
     local is_polling = false
     local ngx = deps.ngx
 
     local function check_body(body)
         local r = body.request
+        -- $upstream_addr is set once nginx contacts the backend, which means that the body is complete, or is streamed. Each read of a
+        -- variable takes memory from the request, so polling must not go on during a response that may last for days.
+        local is_complete = variable.get_from_request(r, "upstream_addr") ~= nil
+        body.stopped = is_complete
         local bytes = tonumber(variable.get_from_request(r, "request_length"))
         if bytes == body.bytes then
             return
@@ -67,8 +72,6 @@ function _M.new(deps)
         if not file then -- the body is still in memory
             return
         end
-        -- $upstream_addr is set once nginx contacts the backend, which means that the body is complete.
-        local is_complete = variable.get_from_request(r, "upstream_addr") ~= nil
         if not body.has_room(bytes, is_complete) then
             local fd = find_descriptor(file)
             if fd then
@@ -78,19 +81,21 @@ function _M.new(deps)
         end
     end
 
-    -- Poll until no body is left. A single timer sleeps in a loop, because after a reload the old worker still has uploads to watch, but
-    -- can no longer set new timers.
+    -- Poll until no body grows any more. A single timer sleeps in a loop, because after a reload the old worker still has uploads to
+    -- watch, but can no longer set new timers.
     local function poll_bodies()
-        while next(watched_bodies) do
+        repeat
             ngx.sleep(POLL_SECONDS)
+            local is_growing = false
             for ended_at, body in pairs(watched_bodies) do
                 if ended_at[0] ~= 0 then
                     watched_bodies[ended_at] = nil
                 elseif not body.stopped then
                     check_body(body)
+                    is_growing = is_growing or not body.stopped
                 end
             end
-        end
+        until not is_growing
         is_polling = false
     end
 
