@@ -17,11 +17,11 @@ local RETEST_SECONDS = 60
 local TIMEOUT_MS = 5000
 local REQUEST = "GET /ask HTTP/1.1\r\nHost: retry\r\n\r\n"
 
---- Send one request. The response header Tries lists nginx's tries, separated by commas.
+--- Read one response. The response header Tries lists nginx's tries, separated by commas.
 -- @treturn boolean|nil true if nginx made a second try, false if it responded with 502, and nil if the first try succeeded
 -- @treturn boolean whether a response arrived
-local function send_request(socket)
-    local line = socket:send(REQUEST) and socket:receive()
+local function read_response(socket)
+    local line = socket:receive()
     if not line then
         return nil, false
     end
@@ -38,18 +38,20 @@ local function send_request(socket)
     return granted, true
 end
 
---- Send up to two requests over one connection, so that the same worker handles both. Usually the first request leaves a keepalive
+--- Send two requests over one connection, so that the same worker handles both. Usually the first request leaves a keepalive
 -- connection to /answer in that worker's pool, and the second request fails on that connection. If another worker's test uses the
 -- connection in between, this test is inconclusive.
+--
+-- Both go in one write. An old worker closes the connection after its first response, and nginx would log a second write as an error.
 -- @treturn boolean|nil whether nginx grants the extra try; nil if the test was inconclusive
 local function run_test(tcp, path)
     local socket = tcp()
     socket:settimeout(TIMEOUT_MS)
     local granted, responded
-    if socket:connect(path) then
-        granted, responded = send_request(socket)
+    if socket:connect(path) and socket:send(REQUEST .. REQUEST) then
+        granted, responded = read_response(socket)
         if granted == nil and responded then
-            granted = send_request(socket)
+            granted = read_response(socket)
         end
     end
     socket:close()

@@ -13,7 +13,10 @@ describe("spare try", function()
                 connect_count = connect_count + 1
                 return response_lines ~= nil
             end,
-            send = function() return 1 end,
+            send = function()
+                assert(position == 0, "an old worker may have closed the connection after its first response")
+                return 1
+            end,
             receive = function()
                 position = position + 1
                 return response_lines[position]
