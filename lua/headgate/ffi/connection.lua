@@ -148,14 +148,10 @@ function _M.verify_again(id, ca_bundle)
     if not ca_bundle or not _M.ca_bundle_id() then
         return false
     end
-    local connection = current_connection()
-    -- Find nginx's TLS state, whose first field is OpenSSL's SSL object. Its position in the connection struct depends on how nginx
-    -- was built, so connection.ssl is declared as an array that covers both positions:
-    --   without QUIC:  ssl[0] is the TLS state, which is never NULL on a TLS connection
-    --   with QUIC:     ssl[0] is the QUIC stream, which is NULL except for HTTP/3, and ssl[1] is the TLS state
-    local is_quic_build = connection.ssl[0] == nil or ngx.var.server_protocol == "HTTP/3.0"
-    local tls_state = connection.ssl[is_quic_build and 1 or 0]
-    local ssl_object = tls_state[0]
+    local ssl_object = handshake.current()
+    if not ssl_object then
+        return false
+    end
     local session = C.SSL_get_session(ssl_object)
     local store_context = C.X509_STORE_CTX_new()
     local initialized = false

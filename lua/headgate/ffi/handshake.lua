@@ -2,6 +2,7 @@
 -- passthrough needs them to hand a connection over to another process. Call current() first. It returns OpenSSL's SSL object, which all
 -- other functions take as their parameter `ssl`.
 local ffi = require "ffi"
+local ngx_ssl = require "ngx.ssl"
 local get_request = require("resty.core.base").get_request
 local layout_matches = require("headgate.ffi.layout").fits
 
@@ -11,6 +12,7 @@ local _M = {}
 
 ffi.cdef [[
 extern int ngx_ssl_connection_index;
+void *headgate_request_ssl(void *request) __asm__("ngx_http_lua_ffi_get_req_ssl_pointer");
 void *SSL_get_ex_data(const void *ssl, int index);
 int SSL_get_fd(const void *ssl);
 int SSL_has_pending(const void *ssl);
@@ -32,39 +34,26 @@ local CLIENT_HELLO = 1 -- the type of the handshake message, in its first byte
 --   header | version | random | length of session ID | session ID | length of cipher list | cipher list | ...
 local HEADER_BYTES, VERSION_BYTES, RANDOM_BYTES = 4, 2, 32
 local SESSION_ID_LENGTH_BYTES, CIPHER_LIST_LENGTH_BYTES = 1, 2
-local MAX_ADDRESS_TEXT = 128 -- no client address is longer than this
 
 local out = ffi.new("const unsigned char *[1]")
 -- Looking up a C symbol raises an error if this nginx or its TLS library lacks the symbol.
 local has_required_symbols = pcall(function()
-    return C.ngx_ssl_connection_index, C.SSL_client_hello_get0_ciphers, C.BIO_s_null,
+    return C.ngx_ssl_connection_index, C.SSL_client_hello_get0_ciphers, C.BIO_s_null, C.headgate_request_ssl,
         C.SSL_get_fd, C.SSL_get_SSL_CTX, C.SSL_CTX_ctrl, C.SSL_set_read_ahead
 end)
 
---- @return the SSL object of the current handshake; nil if our C declarations do not match the running nginx
+-- Before version 0.1.29, lua-resty-core lacks this wrapper for the module's function. Later modules give that function another parameter.
+local get_ssl_pointer = ngx_ssl.get_req_ssl_pointer or function()
+    local pointer = C.headgate_request_ssl(get_request())
+    return pointer ~= nil and pointer or nil
+end
+
+--- @return the SSL object of the current handshake or request; nil without TLS, or if our C declarations do not match the running nginx
 function _M.current()
     if not has_required_symbols or not layout_matches.connection then
         return nil
     end
-    -- nginx's Lua module runs this phase on a fake connection. It has no socket, binary address or PROXY header, but it has a memory pool
-    -- and the client's address as text. If the fields show anything else, we are reading at the wrong offsets, and must not follow the
-    -- pointer c.ssl.
-    local c = ffi.cast("headgate_request *", get_request()).connection
-    if c.fd ~= -1 or c.sockaddr ~= nil or c.proxy_protocol ~= nil then
-        return nil
-    end
-    if c.pool == nil or c.addr_text.len == 0 or c.addr_text.len > MAX_ADDRESS_TEXT then
-        return nil
-    end
-    -- The position of the pointer to nginx's TLS state depends on the build: it is c.ssl[0] without QUIC, and c.ssl[1] with QUIC.
-    local tls_state = c.ssl[0]
-    if tls_state == nil then
-        tls_state = c.ssl[1]
-    end
-    if tls_state == nil then
-        return nil
-    end
-    return tls_state[0] -- the SSL object is the first field of that state
+    return (get_ssl_pointer())
 end
 
 --- @treturn number|nil the descriptor of the client's socket; nil for QUIC
