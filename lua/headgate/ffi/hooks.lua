@@ -10,30 +10,20 @@
 -- coroutine belongs to some request, and may be suspended or already freed.
 --
 -- `interface` holds the shared C declarations. `exports` points to the headgate_hooks struct that receives the callbacks.
-return function(interface, exports)
+return function(interface, exports, find_upstream_handlers)
     local bit = require "bit"
     local ffi = require "ffi"
     local C, cast = ffi.C, ffi.cast
     jit.off() -- LuaJIT forbids compiled code to call a C function that calls back into Lua
 
-    -- The struct upstream_fields mirrors some consecutive fields in the middle of ngx_http_upstream_t, nginx's state for proxying a
-    -- request. A try_record is what nginx records about one try for the log, such as its status.
     ffi.cdef(interface .. [[
     typedef headgate_request request;
     typedef headgate_event event;
     typedef headgate_connection connection;
     typedef headgate_peer peer;
     typedef intptr_t (*handler)(request *);
-    typedef headgate_try try_record;
-    typedef struct {
-        handler reinit_request, process_header;
-        void *others[4];
-        uintptr_t start_time;
-        try_record *current_try;
-    } upstream_fields;
     typedef struct { int type; void *value; } general_name;
 
-    extern volatile uintptr_t ngx_current_msec;
     extern int ngx_ssl_connection_index;
     void ngx_rbtree_insert(void *tree, void *node);
     void ngx_rbtree_delete(void *tree, void *node);
@@ -70,11 +60,7 @@ return function(interface, exports)
     local NAME_MISMATCH = 62 -- X509_V_ERR_HOSTNAME_MISMATCH
 
     local SERVER_ERRORS = { [500] = true, [502] = true, [503] = true, [504] = true }
-    -- upstream_fields begins between these two offsets in ngx_http_upstream_t. The offsets count words, which have the size of a pointer.
-    local MIN_WORD_OFFSET, MAX_WORD_OFFSET = 80, 160
     local ADDRESS = ffi.typeof("uintptr_t")
-    local WORDS = ffi.typeof("void **")
-    local UPSTREAM_FIELDS = ffi.typeof("upstream_fields *")
     local EVENT_SIZE = ffi.sizeof("event")
     local timers = C.ngx_event_timer_rbtree
 
@@ -192,27 +178,11 @@ return function(interface, exports)
 
     local known_word_offset -- the offset of upstream_fields, once it has been found
 
-    --- Find upstream_fields, whose offset differs between nginx versions. Two of its values can be predicted, so try each offset until both
-    -- fit: current_try must point to nginx's record of the current try, and start_time must lie between the start of the first try and now.
-    local function find_upstream_fields(r)
-        local tries = r.states
-        local current_try_address = address_of(tries.first + (tries.count - 1) * tries.size)
-        -- Search the whole range the first time. Afterwards, check only the known offset.
-        local min_offset = known_word_offset or MIN_WORD_OFFSET
-        local max_offset = known_word_offset or MAX_WORD_OFFSET
-        for word_offset = min_offset, max_offset do
-            local candidate = cast(UPSTREAM_FIELDS, cast(WORDS, r.upstream) + word_offset)
-            local try_fits = address_of(candidate.current_try) == current_try_address
-            if try_fits and candidate.start_time <= C.ngx_current_msec and candidate.start_time >= r.upstream.peer.start_time then
-                known_word_offset = word_offset
-                return candidate
-            end
-        end
-    end
-
     local function install_status_wrappers(r, state)
-        state.upstream_fields = find_upstream_fields(r)
+        local word_offset
+        state.upstream_fields, word_offset = find_upstream_handlers(ffi, r, known_word_offset)
         if state.upstream_fields then
+            known_word_offset = word_offset
             install_wrapper(state, "reinit_request")
             install_wrapper(state, "process_header")
         end

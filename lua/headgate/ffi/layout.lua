@@ -11,6 +11,7 @@ local ffi = require "ffi"
 local challenges = require "headgate.ffi.challenges"
 local structures = require "headgate.ffi.structures"
 local unbuffered = require "headgate.ffi.unbuffered"
+local find_upstream_handlers = require "headgate.ffi.upstream_handlers"
 local variable = require "headgate.ffi.variable"
 
 local C, band, cast = ffi.C, bit.band, ffi.cast
@@ -24,6 +25,8 @@ void headgate_destroy_pool(void *pool) __asm__("ngx_destroy_pool");
 headgate_buffer *ngx_create_temp_buf(void *pool, size_t size);
 void ngx_reusable_connection(void *connection, uintptr_t reusable);
 intptr_t ngx_http_upstream_create(void *request);
+intptr_t ngx_http_upstream_init_round_robin_peer(void *request, void *upstream);
+intptr_t ngx_http_upstream_set_round_robin_peer_session(void *peer, void *data);
 intptr_t ngx_http_file_cache_new(void *request);
 void ngx_http_file_cache_create_key(void *request);
 intptr_t ngx_http_file_cache_set_header(void *request, void *buffer);
@@ -154,6 +157,19 @@ local function peer_fits(r)
     return rest[0] == r.connection.log or rest[1] == r.connection.log
 end
 
+-- hooks.lua overwrites set_session, so let nginx put its own function there. The argument stands for an upstream without servers: each of
+-- its words points to zeros, so its layout does not matter.
+local function session_hook_fits(r)
+    local zeros, upstream = ffi.new("void *[64]"), ffi.new("void *[64]")
+    for i = 0, 63 do
+        upstream[i] = zeros
+    end
+    local peer = r.upstream.peer
+    local status = C.ngx_http_upstream_init_round_robin_peer(r, upstream)
+    local holds_zeros = zeros[0] == nil -- Reading the array after the call also keeps it from the garbage collector until then.
+    return status == 0 and holds_zeros and peer.set_session == cast("void *", C.ngx_http_upstream_set_round_robin_peer_session)
+end
+
 -- r.states lists the attempts to reach a backend, and the fake request has made none.
 local function check_upstream(r)
     if not fits.connection or not fits.cleanup then
@@ -163,7 +179,7 @@ local function check_upstream(r)
     if r.pool ~= r.connection.pool or r.states ~= nil then
         return false
     end
-    return events_fit(r.connection) and peer_fits(r)
+    return events_fit(r.connection) and peer_fits(r) and session_hook_fits(r)
 end
 
 local function is_entry_of_empty_key(entry)
@@ -349,6 +365,20 @@ local GROUPS = {
     },
 }
 
+local function describe_mismatch(consequence)
+    return "this build of nginx has other structures than headgate knows, so " .. consequence
+        .. ": upgrade headgate, or install an nginx that it supports"
+end
+
+--- Check the handlers for a backend's response, which nginx sets only in a real request. Call it in the balancer phase.
+-- @treturn string|nil describes a mismatch
+function _M.check_handlers(request)
+    if fits.upstream and not find_upstream_handlers(ffi, cast(REQUEST, request)) then
+        return describe_mismatch("routes that retry on a status answer 500, and the cache does not stand in for a failing backend")
+    end
+    return nil
+end
+
 --- @param request the fake request of the init_worker phase. The caller must already have started a timer, which events_fit() inspects.
 function _M.check(request, version)
     local r = cast(REQUEST, request)
@@ -358,9 +388,7 @@ function _M.check(request, version)
             local ok, result = pcall(group.check, r) -- a check raises an error if nginx lacks a symbol that it uses
             fits[group.name] = ok and result == true
             if not fits[group.name] then
-                mismatches[group.name] = "this build of nginx has other structures than headgate "
-                    .. "knows, so " .. group.consequence .. ": upgrade headgate, or install an nginx "
-                    .. "that it supports" .. (ok and "" or " (" .. tostring(result) .. ")")
+                mismatches[group.name] = describe_mismatch(group.consequence) .. (ok and "" or " (" .. tostring(result) .. ")")
             end
         end
     end

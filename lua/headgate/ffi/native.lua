@@ -6,6 +6,7 @@ local ffi = require "ffi"
 local hooks = require "headgate.ffi.hooks"
 require "headgate.ffi.layout" -- declares the structures that INTERFACE uses
 local nginx_declarations = require "headgate.ffi.structures"
+local find_upstream_handlers = require "headgate.ffi.upstream_handlers"
 
 local C = ffi.C
 
@@ -82,6 +83,6 @@ function _M.loader(init_exports, exports_type, ...)
     end
 end
 
-_M.hooks = _M.loader(hooks, "headgate_hooks")
+_M.hooks = _M.loader(hooks, "headgate_hooks", find_upstream_handlers)
 
 return _M

@@ -127,6 +127,14 @@ typedef struct {
 } headgate_upstream_settings;
 /* ngx_http_upstream_state_t: the outcome of one try to reach a backend */
 typedef struct { uintptr_t status, response_time, connect_time, header_time; } headgate_try;
+/* Consecutive fields in the middle of ngx_http_upstream_t. upstream_handlers.lua finds their address. */
+typedef struct {
+    void *input_filter_context, *create_key, *create_request;
+    intptr_t (*reinit_request)(headgate_request *), (*process_header)(headgate_request *);
+    void *other_handlers[4];
+    uintptr_t start_time;
+    headgate_try *current_try;
+} headgate_upstream_handlers;
 /* ngx_http_request_t */
 struct headgate_request {
     uint32_t signature;
@@ -160,6 +168,7 @@ typedef struct { void *handler, *data, *next; } headgate_cleanup;
 
 /* Variables and functions that the nginx binary exports */
 extern headgate_cycle *ngx_cycle;
+extern volatile uintptr_t ngx_current_msec;
 extern struct { char *root; } ngx_event_timer_rbtree;
 headgate_cleanup *ngx_http_cleanup_add(void *request, size_t size);
 void ngx_event_accept(headgate_event *listening);

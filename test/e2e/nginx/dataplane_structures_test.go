@@ -77,3 +77,31 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 		write(string(original))
 	}
 }
+
+// hooks.lua overwrites these function pointers, and no neighbour in the structure shows that they have moved.
+func TestMovedFunctionPointersAreReported(t *testing.T) {
+	t.Parallel()
+	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(startFakePeer(t, peerResponds))}, nil)
+	p.useOwnLua()
+	file := p.layout.LuaDir + "/headgate/ffi/structures.lua"
+	original, err := os.ReadFile(file)
+	product.Must(t, err)
+	for _, c := range []struct{ declared, moved, want string }{
+		{"*set_session, *save_session", "*save_session, *set_session", "nginx/upstream"},
+		{"*other_handlers[4]", "*other_handlers[3]", "nginx/handlers"},
+		{"*other_handlers[4]", "*other_handlers[5]", "nginx/handlers"},
+	} {
+		product.Must(t, os.WriteFile(file, []byte(strings.Replace(string(original), c.declared, c.moved, 1)), 0o600))
+		p.model.Settings.WorkerConnections++
+		generation := p.reload().Generation
+		p.eventually("a worker reports "+c.want, func() error {
+			workers := p.state().Workers
+			for _, worker := range workers {
+				if worker.Generation == generation && strings.Contains(strings.Join(worker.Errors, " "), c.want) {
+					return nil
+				}
+			}
+			return fmt.Errorf("with %q: %+v", c.moved, workers)
+		})
+	}
+}

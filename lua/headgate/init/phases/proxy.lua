@@ -1,6 +1,7 @@
 --- The phases after routing: running a route's filters, picking an endpoint, retrying, and the accounting at the end of a request.
 local ngx_balancer = require "ngx.balancer"
 
+local layout = require "headgate.ffi.layout"
 local balancer = require "headgate.upstream.balancer"
 local balancing = require "headgate.init.parts.balancing"
 local calls = require "headgate.upstream.calls"
@@ -14,6 +15,7 @@ local response_buffering = require "headgate.ffi.response_buffering"
 local telemetry = require "headgate.init.parts.telemetry"
 local was_connection_reused = require("headgate.ffi.peer").used_keepalive
 
+local get_request = require("resty.core.base").get_request
 local ngx = ngx
 local state = core.state
 local get_variable = core.get
@@ -37,8 +39,15 @@ local _M = {}
 -- client, or lets nginx try again.
 _M.retry = policy_tries.retry
 
---- The balancer_by_lua handler of a self-test, which serves no client traffic.
-_M.balance_retry = spare_try.balance
+--- The balancer_by_lua handler of a self-test, which serves no client traffic. It is the first real request after a start.
+function _M.balance_retry()
+    local mismatch = layout.check_handlers(get_request())
+    if mismatch then
+        core.report:failed("nginx/handlers", mismatch)
+        core.report:write() -- The trial of a new nginx may end before the next regular report.
+    end
+    spare_try.balance()
+end
 
 -- By default, a request on a Gateway API route is not retried after a read timeout. If the administrator has configured the retries, that
 -- configuration alone decides.
