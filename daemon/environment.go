@@ -61,6 +61,7 @@ func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, s
 	if err != nil {
 		return machine, "", err
 	}
+	env.restoreBindings(machine.Worker)
 	if refused := machine.Certificate.SetAsideErr; refused != nil {
 		env.log.Warn("a new default certificate was made: the one that was there cannot be used", "err", refused)
 	}

@@ -136,7 +136,7 @@ func (d *daemon) run(ctx context.Context) error {
 	shutdown.StartStage(inputsCtx, g, stopProxy, d.inputs.source.run, d.inputs.lossGuard.Run, d.syncer.objects.Run,
 		d.components.all.Runner(component.StopWithSources), d.inputs.resolver.Run, d.inputs.issuers.Run, d.inputs.checker.Run,
 		d.inputs.reachability.Run, d.plane.kernel.Run, d.plane.stateLog.Run, d.inputs.lastGood.Run, d.env.savers.run)
-	shutdown.StartStage(proxyCtx, g, stopAdmin, d.plane.proxy.Run, d.plane.runRelay)
+	shutdown.StartStage(proxyCtx, g, stopAdmin, d.plane.runProxy, d.plane.runRelay)
 	shutdown.StartStage(adminCtx, g, func() {}, d.components.all.Runner(component.StopLast), d.server.serveAdmin, d.server.serveDashboard)
 	err := g.Wait()
 	closeErr := d.close()

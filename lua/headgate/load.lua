@@ -31,6 +31,7 @@ return function(settings)
     config.countries = settings.state_log and settings.state_log:gsub("[^/]+$", "countries")
     -- The workers' files go under bodies/, because the proxy's systemd unit may write to that part of the state directory.
     config.saved_folder = settings.state_log and settings.state_log:gsub("[^/]+$", "bodies")
+    config.bindings_folder = settings.retry_socket and settings.retry_socket:match("^unix:(.*/)") .. "bindings"
     local sets = { "profiles", "streaming", "own_headers", "streamed_copies", "wide_copies" }
     for _, set in ipairs(sets) do
         config[set] = {}

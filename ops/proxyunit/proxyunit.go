@@ -177,7 +177,14 @@ func (p *Proxy) Start(ctx context.Context) error {
 		p.log.Warn("large request bodies take memory: the proxy's unit must be able to write to their folder",
 			"folder", p.paths.Bodies, "err", err)
 	}
+	p.restoreBindings()
 	return p.launch(ctx)
+}
+
+func (p *Proxy) restoreBindings() {
+	if err := assemble.RestoreBindings(p.paths, assemble.Account{}); err != nil {
+		p.log.Warn("clients with sessionAffinity may get other pods than before", "err", err)
+	}
 }
 
 // Reload makes nginx load the nginx.conf on disk. If the daemon has requested an upgrade, Reload replaces the running nginx instead.
@@ -190,6 +197,7 @@ func (p *Proxy) Reload(ctx context.Context) (upgrade *proxyupdate.Result, err er
 	if err := assemble.PlaceCache(p.paths); err != nil {
 		p.log.Warn("the response cache takes memory: the proxy's unit must be able to write to its folder", "folder", p.paths.Bodies, "err", err)
 	}
+	p.restoreBindings() // The workers of release 0.6 have kept them on disk.
 	if proxyupdate.TakeRequest(p.paths) {
 		result, err := proxyupdate.Upgrade{Config: p.config, Proxy: p.nginx, Control: p.control}.Run(ctx)
 		return &result, err
@@ -228,7 +236,11 @@ func (p *Proxy) Stop(ctx context.Context) error {
 		p.log.Warn("cannot query systemd: assuming a stop", "err", err)
 	}
 	if isFinalStop || err != nil {
-		return p.nginx.Quit(ctx)
+		err := p.nginx.Quit(ctx)
+		if saveErr := assemble.SaveBindings(p.paths); saveErr != nil {
+			p.log.Warn("clients with sessionAffinity may get other pods after a reboot", "err", saveErr)
+		}
+		return err
 	}
 	// Kill only nginx's master process, so that its workers keep serving.
 	return p.nginx.KillMaster(ctx)

@@ -49,7 +49,8 @@ local _M = {
     acme = false, acme_socket = nil, -- for serving ACME challenges (acme.lua)
     ticket_seconds = nil, -- the TLS session lifetime, if the edge hosts share their ticket keys
     calls_socket = nil, -- the internal socket for HTTP calls made from Lua (calls.lua)
-    saved_folder = nil, -- where quotas, logouts and client IP bindings are stored
+    saved_folder = nil, -- where quotas and logouts are stored
+    bindings_folder = nil, -- where client IP bindings are stored; it is in memory, so that no request waits for a disk
     retry_socket = nil, -- the internal socket for retries (spare_try.lua)
 }
 

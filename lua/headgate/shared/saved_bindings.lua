@@ -1,5 +1,5 @@
---- Keeps the bindings of `sessionAffinity: ClientIP` on disk, so that a new nginx finds them. A slot has room only for a checksum of the
--- endpoint's address. Errors are ignored, because the shared dict has the binding too, and losing it only moves a client.
+--- Keeps the bindings of `sessionAffinity: ClientIP` in a file, so that a new nginx finds them. A slot has room only for a checksum of
+-- the endpoint's address. Errors are ignored, because the shared dict has the binding too, and losing it only moves a client.
 local MAX_CLOCK_JUMP = require "headgate.shared.clock_jump"
 
 local _M = {}
@@ -28,9 +28,9 @@ function _M.new(deps)
         end
     end
 
-    --- Save the bindings that release 0.5 has left in memory. Only the first call in an nginx does anything.
+    --- Save the bindings that an earlier release has left in the dict. Only the first call in an nginx does anything.
     function self.catch_up()
-        if not deps.meta:safe_add("bindings are saved", true) then
+        if not deps.meta:safe_add("bindings are in the runtime directory", true) then
             return
         end
         for i, key in ipairs(deps.dict:get_keys(0)) do

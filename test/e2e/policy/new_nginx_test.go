@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -59,7 +60,7 @@ func TestANewNginxKeepsLogoutsAndBindings(t *testing.T) {
 		d.Binary = product.Binary()
 		d.Start()
 		product.Until(t, "the bindings are saved", func() bool {
-			_, err := os.Stat(filepath.Join(d.StateDir, "bodies/bindings"))
+			_, err := os.Stat(filepath.Join(d.RuntimeDir, "proxy/bindings/all.clients"))
 			return err == nil
 		})
 	}
@@ -87,6 +88,11 @@ func TestANewNginxKeepsLogoutsAndBindings(t *testing.T) {
 	d.Stop()
 	product.Must(t, os.RemoveAll(d.RuntimeDir))
 	d.Start()
+	// A worker that used the copy on disk would wait for this lock, as it would for a stalled disk.
+	onDisk, err := os.Open(filepath.Join(d.StateDir, "bodies/bindings/all.clients"))
+	product.Must(t, err)
+	defer func() { product.Must(t, onDisk.Close()) }()
+	product.Must(t, syscall.Flock(int(onDisk.Fd()), syscall.LOCK_EX))
 	expectNothingForgotten()
 }
 

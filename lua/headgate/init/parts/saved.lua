@@ -1,4 +1,4 @@
---- Creates the state that workers keep on disk. All fields are nil in an nginx without a state directory.
+--- Creates the state that workers keep in files. All fields are nil in an nginx without a state directory.
 local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
 local expired_files = require "headgate.shared.expired_files"
@@ -13,7 +13,7 @@ end
 
 local shared = ngx.shared
 local logout_files = quota_files.new(config.saved_folder .. "/logouts")
-local binding_files = quota_files.new(config.saved_folder .. "/bindings")
+local binding_files = quota_files.new(config.bindings_folder)
 
 local logouts = saved_logouts.new({
     files = logout_files, entries = shared.headgate_store, index = shared.headgate_store_index, is_logout = logout.is_revocation_key,

@@ -2,7 +2,7 @@
 -- the client has been idle for a timeout.
 --
 -- A consistent hash picks the peer of a new client. The binding is then stored in a shared dict, so that adding a peer does not move
--- existing clients, and is replicated to the other edge hosts. A copy on disk serves a new nginx.
+-- existing clients, and is replicated to the other edge hosts. A copy in a file serves a new nginx.
 local MAX_CLOCK_JUMP = require "headgate.shared.clock_jump"
 local hashed = require "headgate.upstream.affinity.hashed"
 local can_resume_session = require "headgate.upstream.affinity.resumable"
