@@ -73,6 +73,8 @@ func (c conf) writeFirewallRules(w *writer) {
 		`SecRule REQUEST_HEADERS:Content-Type "@rx (?i)^[^;]*[/+]xml" "id:200000,phase:1,pass,nolog,ctl:requestBodyProcessor=XML"`,
 		`SecRule REQUEST_HEADERS:Content-Type "@rx (?i)^[^;]*[/+]json" "id:200001,phase:1,pass,nolog,ctl:requestBodyProcessor=JSON"`,
 		`SecRule REQBODY_ERROR|MULTIPART_STRICT_ERROR "!@eq 0" "id:200002,phase:2,log,deny,status:400"`,
+		// A rule must not replace a response that Lua is sending. The ID is too long for a snippet to remove this rule.
+		`SecRule &RESPONSE_HEADERS:X-Headgate-Own-Response "@gt 0" "id:1000000000,phase:3,nolog,allow"`,
 	} {
 		w.lines("modsecurity_rules '" + rule + "';")
 	}

@@ -12,6 +12,7 @@ local stall = require "headgate.control.stall"
 local status_handlers = require "headgate.control.status"
 local upstream_handlers = require "headgate.control.upstreams"
 local whole_number = require "headgate.control.whole_number"
+local respond = require "headgate.http.respond"
 
 local _M = {}
 
@@ -140,6 +141,7 @@ function _M.new(deps)
     end
 
     return function()
+        respond.ignore_preconditions(ngx)
         -- During a reload, the old workers still accept connections for a moment. The daemon must retry until it reaches a new worker.
         if deps.retired() or has_outdated_config_dict() then
             return send_error(503, "exiting", { message = "an old worker answered; ask again" })

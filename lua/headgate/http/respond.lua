@@ -1,11 +1,71 @@
+--- Sends the responses that Lua writes itself.
+--
+-- No header filter may replace such a response. nginx would run its error page inside ngx.print, and could end the request under the
+-- running coroutine, which crashes the worker with lua-nginx-module 0.10.23.
+local _M = {}
+
+-- A ModSecurity rule in nginx.conf exempts a response with this header from the rules for responses.
+local OWN_RESPONSE_HEADER = "X-Headgate-Own-Response"
+
+-- Sending headers never yields, so these describe the current request.
+local is_sending_headers, is_marked, failure_body = false, false, nil
+
+local is_inspected = function() return false end
+
+--- @tparam function predicate reports whether ModSecurity sees the response of the current request
+function _M.set_inspection_test(predicate)
+    is_inspected = predicate
+end
+
+--- nginx would replace the response by a 412. That can follow any status, because a plugin may change it to 200.
+function _M.ignore_preconditions(ngx)
+    ngx.req.clear_header("If-Match")
+    ngx.req.clear_header("If-Unmodified-Since")
+end
+
 --- Send a whole response, and end the request.
 -- @tparam string|nil content_type nil leaves the header as it is
-return function(ngx, status, body, content_type)
+function _M.send(ngx, status, body, content_type)
+    _M.ignore_preconditions(ngx)
     ngx.status = status
     if content_type then
         ngx.header["Content-Type"] = content_type
     end
     ngx.header["Content-Length"] = #body
-    ngx.print(body)
+    is_marked = is_inspected()
+    if is_marked then
+        ngx.header[OWN_RESPONSE_HEADER] = "1"
+    end
+    is_sending_headers, failure_body = true, nil
+    local ok, err = pcall(ngx.send_headers)
+    is_sending_headers, is_marked = false, false
+    if not ok then
+        error(err, 0)
+    end
+    ngx.print(failure_body or body)
     return ngx.exit(ngx.HTTP_OK) -- only ends the request; the status has already been sent
 end
+
+--- Call this in the header filter phase, which follows that of ModSecurity.
+function _M.remove_mark(ngx)
+    if is_marked then
+        ngx.header[OWN_RESPONSE_HEADER] = nil
+    end
+end
+
+--- Turn the current response into an error, in the header filter phase. A response of Lua is changed in place. Any other is replaced by
+-- nginx's error page, for which nginx runs that phase again.
+function _M.fail_in_header_filter(ngx, status)
+    if not is_sending_headers then
+        return ngx.exit(status)
+    end
+    for name in pairs(ngx.resp.get_headers(0)) do
+        ngx.header[name] = nil
+    end
+    failure_body = status .. "\n"
+    ngx.status = status
+    ngx.header["Content-Type"] = "text/plain; charset=utf-8"
+    ngx.header["Content-Length"] = #failure_body
+end
+
+return _M

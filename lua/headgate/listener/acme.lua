@@ -2,6 +2,7 @@
 -- For TLS-ALPN-01, nginx hands the connection over to the daemon.
 local normalize_name = require("headgate.http.text").server_name
 local span = require "headgate.ffi.span"
+local respond = require("headgate.http.respond").send
 
 local _M = {}
 
@@ -56,10 +57,7 @@ function _M.around(route, deps)
         if not key_authorization then
             return route(scheme)
         end
-        ngx.header["Content-Type"] = "text/plain"
-        ngx.header["Content-Length"] = #key_authorization
-        ngx.print(key_authorization)
-        return ngx.exit(ngx.HTTP_OK)
+        return respond(ngx, 200, key_authorization, "text/plain")
     end
 end
 

@@ -18,7 +18,7 @@ local metrics_label = require("headgate.telemetry.series_label").label
 local real_status = require("headgate.upstream.give_up_status").real_status
 local reasons = require "headgate.telemetry.reason"
 local redirect = require "headgate.http.redirect"
-local respond = require "headgate.http.respond"
+local respond = require("headgate.http.respond").send
 local rewrite = require "headgate.http.rewrite"
 
 local _M = {}

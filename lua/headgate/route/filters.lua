@@ -13,6 +13,7 @@
 --
 -- Stage 1 runs while the request is routed. The other stages run after an internal redirect to the route's nginx location, which also calls
 -- header(), body() and log(). run_early() saves that redirect where it can.
+local respond = require "headgate.http.respond"
 local access = require "headgate.route.access"
 local exit_guard = require "headgate.route.exit"
 local filter_list = require "headgate.route.filter_list"
@@ -275,8 +276,16 @@ function _M.new(deps)
         local r = requests[get_request_key()]
         -- r is nil if the route has no filters any more. Removing them causes no reload, so the route may still use this location.
         if r then
+            if r.route.steps.inspection then
+                r.is_inspected = true
+            end
             run_request_hooks(r)
         end
+    end
+
+    function self.is_inspected()
+        local r = requests[get_request_key()]
+        return r ~= nil and r.is_inspected == true
     end
 
     --- Run the filters while the request is still being routed, which saves the internal redirect. That is possible only if no filter of
@@ -304,6 +313,7 @@ function _M.new(deps)
         elseif r.forwarded and r.route.plan.received then
             r.route.plan.received(r)
         end
+        respond.remove_mark(r.phase.ngx)
         local hook = r.route.plan.header
         if hook then
             hook(r)

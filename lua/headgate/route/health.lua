@@ -1,6 +1,6 @@
 --- Responds to /healthz on hostnames that no Ingress defines, as ingress-nginx does. Load balancers in front of the gateway
 -- send their health checks to its IP address, so their Host header matches no Ingress.
-local respond = require "headgate.http.respond"
+local respond = require("headgate.http.respond").send
 
 local _M = {}
 

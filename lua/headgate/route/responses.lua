@@ -4,7 +4,7 @@
 local as_span = require("headgate.ffi.span").of
 local reasons = require "headgate.telemetry.reason"
 local redirect = require "headgate.http.redirect"
-local respond = require "headgate.http.respond"
+local respond = require("headgate.http.respond").send
 local rewrite = require "headgate.http.rewrite"
 local spelling = require "headgate.http.spelling"
 

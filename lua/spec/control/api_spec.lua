@@ -118,7 +118,7 @@ describe("a control call", function()
             now = function() return options.now or 0 end,
             ngx = {
                 header = {}, now = function() return 0 end,
-                req = { get_method = function() return options.method or "GET" end },
+                req = { get_method = function() return options.method or "GET" end, clear_header = function() end },
                 var = { uri = options.uri or "/v1/state" },
                 print = function(body) response.body = fixture.decode(body) end,
             },
@@ -179,6 +179,7 @@ describe("a control call", function()
             ngx = {
                 header = {}, var = { uri = "/v1/regex" },
                 req = {
+                    clear_header = function() end,
                     get_method = function() return "POST" end, read_body = function() end,
                     get_body_data = function() return "[]" end, get_body_file = function() end,
                 },

@@ -29,9 +29,10 @@ local split = require "headgate.route.split"
 --   var, sent: the nginx variables, and the request headers that were set
 --   exited, exec: the arguments of ngx.exit and ngx.exec
 local function run(options)
-    local result = { var = options.var, sent = {} }
+    local result = { var = options.var, sent = {}, cleared = {} }
     local ngx = {
         var = options.var, header = {}, HTTP_OK = 200,
+        send_headers = function() end,
         print = function(body) result.body = body end,
         exit = function(status) result.exited = status end,
         exec = function(to) result.exec = to end,
@@ -39,7 +40,7 @@ local function run(options)
         req = {
             set_uri = function(path) result.uri = path end,
             set_uri_args = function(args) result.args = args end,
-            clear_header = function(name) result.cleared = name end,
+            clear_header = function(name) result.cleared[name] = true end,
             set_header = function(name, value) result.sent[name] = value end,
         },
     }
@@ -340,9 +341,9 @@ describe("request", function()
 
     it("clears Expect on a rejected request, so that the client sends no body", function()
         local function cleared(expect)
-            return run({ var = { host = "h", http_host = "h", http_expect = expect } }).cleared
+            return run({ var = { host = "h", http_host = "h", http_expect = expect } }).cleared.Expect
         end
-        assert.equal("Expect", cleared("100-continue"))
+        assert.is_true(cleared("100-continue"))
         assert.is_nil(cleared(nil))
     end)
 

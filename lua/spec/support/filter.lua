@@ -24,6 +24,7 @@ local function fake_nginx(options, result)
         var = options.var, header = result.header, status = 200, shared = shared, socket = {},
         escape_uri = identity, unescape_uri = identity, decode_base64 = identity, log = noop,
         hmac_sha1 = function(_, text) return text end,
+        send_headers = noop,
         print = function(body) result.body = body end,
         exit = function(status) result.status = status or ngx.status end,
         timer = {

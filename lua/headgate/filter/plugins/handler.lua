@@ -15,6 +15,7 @@ local cjson = require "cjson.safe"
 local code = require "headgate.filter.plugins.code"
 local tasks = require "headgate.filter.plugins.tasks"
 local view = require "headgate.filter.plugins.view"
+local respond = require "headgate.http.respond"
 
 local _M = {}
 
@@ -161,7 +162,7 @@ function _M.new(pdk)
         local must_fail = run_plugin_hook(state, "header")
         if must_fail then
             r:set_reason("plugin-failed")
-            ngx.exit(ngx.HTTP_INTERNAL_SERVER_ERROR) -- nginx runs this phase again for its error page
+            respond.fail_in_header_filter(ngx, ngx.HTTP_INTERNAL_SERVER_ERROR)
             return true
         end
         local wants_body = entry.has_hook.body and not state.disabled and not state.skips_body

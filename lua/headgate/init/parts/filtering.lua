@@ -14,6 +14,7 @@ local countries = require "headgate.http.countries"
 local filter_request = require "headgate.pdk.request"
 local filters = require "headgate.route.filters"
 local growing_bodies = require "headgate.ffi.growing_bodies"
+local respond = require "headgate.http.respond"
 local own_route = require "headgate.route.own_route"
 local pdk = require "headgate.pdk.services"
 local response_lines = require "headgate.http.response_lines"
@@ -106,6 +107,7 @@ local filter_runner = filters.new({
     -- see the headers of that response.
     fallback_header_filter = response_cache and response_cache.header,
 })
+respond.set_inspection_test(filter_runner.is_inspected)
 
 return {
     bodies = body_space,

@@ -15,7 +15,7 @@ local pools = require "headgate.upstream.policy.pools"
 -- variable, and the log phase then skips it.
 local FAILURE_COUNTED_SUFFIX = require("headgate.upstream.peers").REFUSED
 local reasons = require "headgate.telemetry.reason"
-local respond = require "headgate.http.respond"
+local respond = require("headgate.http.respond").send
 local can_resume_session = require "headgate.upstream.affinity.resumable"
 
 local ceil, huge, max, min = math.ceil, math.huge, math.max, math.min
