@@ -38,7 +38,7 @@ func TestErrorsNameAKnownReason(t *testing.T) {
 	// These files may send an error status without a reason in the same call. Each of them either serves no clients, records the reason in a
 	// separate statement, or lets telemetry/failures.lua determine the reason.
 	exemptPaths := strings.Fields(`listener/ telemetry/reason.lua route/responses.lua http/redirect.lua ffi/connection.lua
-		init/parts/certificates.lua init/phases/route.lua upstream/calls.lua upstream/balancer.lua filter/plugins/handler.lua
+		init/parts/certificates.lua init/phases/route.lua upstream/calls.lua upstream/balancer.lua
 		filter/clientcertificate/handler.lua`)
 	for _, exempt := range exemptPaths {
 		if _, err := os.Stat("headgate/" + exempt); err != nil {

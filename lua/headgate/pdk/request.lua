@@ -18,7 +18,7 @@ local metrics_label = require("headgate.telemetry.series_label").label
 local real_status = require("headgate.upstream.give_up_status").real_status
 local reasons = require "headgate.telemetry.reason"
 local redirect = require "headgate.http.redirect"
-local respond = require("headgate.http.respond").send
+local respond = require "headgate.http.respond"
 local rewrite = require "headgate.http.rewrite"
 
 local _M = {}
@@ -299,7 +299,13 @@ local function add_response_methods(request, deps)
     function request.respond(_, status, reason, body, content_type)
         reasons.set_if_error(ngx, status, reason)
         ngx.req.clear_header("Expect") -- otherwise nginx would ask the client for a request body that nobody reads
-        respond(ngx, status, body, content_type)
+        respond.send(ngx, status, body, content_type)
+        return true
+    end
+
+    -- Turn the response into an error, in a header hook.
+    function request.replace_response(_, status, reason)
+        respond.fail_in_header_filter(ngx, status, reason)
         return true
     end
 

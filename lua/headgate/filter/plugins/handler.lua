@@ -15,7 +15,6 @@ local cjson = require "cjson.safe"
 local code = require "headgate.filter.plugins.code"
 local tasks = require "headgate.filter.plugins.tasks"
 local view = require "headgate.filter.plugins.view"
-local respond = require "headgate.http.respond"
 
 local _M = {}
 
@@ -161,9 +160,7 @@ function _M.new(pdk)
         local state = state_of(entry, r)
         local must_fail = run_plugin_hook(state, "header")
         if must_fail then
-            r:set_reason("plugin-failed")
-            respond.fail_in_header_filter(ngx, ngx.HTTP_INTERNAL_SERVER_ERROR)
-            return true
+            return r:replace_response(500, "plugin-failed")
         end
         local wants_body = entry.has_hook.body and not state.disabled and not state.skips_body
         state.edits_body = wants_body and r.forwarded and not NO_BODY[ngx.status]
