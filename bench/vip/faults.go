@@ -116,7 +116,7 @@ func (b *bench) faultContenders() []faultContender {
 	if b.opts.router != "" {
 		const bfd = "bfd: true"
 		list = append(list, faultContender{"bgp_all", b.bgpPair("all", bfd)}, faultContender{"bgp_owner", b.bgpPair("owner", bfd)},
-			faultContender{"bgp_all_slow", b.bgpPair("all", bfd+", bfdInterval: 1s, bfdMultiplier: 4", "misses: 60", "proxyTimeout: 3s")})
+			faultContender{"bgp_all_slow", b.bgpPair("all", bfd+", bfdInterval: 1500ms", "misses: 60", "proxyTimeout: 3s")})
 	}
 	return list
 }
@@ -291,7 +291,7 @@ func reportFaults(out io.Writer, opts options, results []*faultResult, jsonResul
 	}
 	const notes = "each fault %d times, in %d labs at once; a new connection each %s; open connections send every 100 ms, and are lost\n" +
 		"after a reset or %s without a response; an outage ends at the latest %s after the repair\n" +
-		"keepalived_fast: advert_int %g; bgp_all_slow: BFD at 1 s × 4, vip.misses 60, vip.proxyTimeout 3s\n\n"
+		"keepalived_fast: advert_int %g; bgp_all_slow: bfdInterval 1500ms, vip.misses 60, vip.proxyTimeout 3s\n\n"
 	_, err := fmt.Fprintf(out, notes,
 		opts.faultRepeats, opts.faultLabs, faultClientInterval, patience, aftermath, fastAdvertInterval.Seconds())
 	if err != nil {
