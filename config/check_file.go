@@ -32,7 +32,7 @@ func (l *loader) checkFile(text []byte) []*FieldError {
 		return nil
 	}
 	var err error
-	if l.root, err = yamldoc.Expand(doc.Content[0], yamldoc.Kubectl); err != nil {
+	if l.root, err = yamldoc.Expand(doc.Content[0]); err != nil {
 		return []*FieldError{l.syntaxError(textfile.YAMLError(err, text))}
 	}
 	errs := l.checkNode(l.root, reflect.TypeFor[Config](), "")
@@ -120,9 +120,8 @@ func (l *loader) checkSection(node *yaml.Node, wantType reflect.Type, key string
 		fieldType, known := fieldTypes[keyNode.Value]
 		switch {
 		case keyNode.Kind != yaml.ScalarNode || !known:
-			errs = append(errs, &FieldError{
-				Place: place, Key: fullKey, Message: "unknown key" + suggestKey(fullKey, suggestionCandidates(wantType, key)),
-			})
+			advice := suggestKeyInFile(key, keyNode.Value, suggestionCandidates(wantType, key))
+			errs = append(errs, &FieldError{Place: place, Key: fullKey, Message: "unknown key" + advice})
 			continue
 		case firstLine[keyNode.Value] > 0:
 			l.hasDuplicate = true // a duplicate key is invalid YAML, so the caller must not try to load the values
@@ -147,7 +146,13 @@ func suggestionCandidates(section reflect.Type, key string) []string {
 			names = append(names, strings.TrimPrefix(key+"."+tag, "."))
 		}
 	}
-	return append(names, keyNames()...)
+	for _, name := range keyNames() {
+		names = append(names, name)
+		if lastDot := strings.LastIndexByte(name, '.'); strings.Count(name, ".") > 1 {
+			names = append(names, name[:lastDot]) // a section within a section, such as vip.controlPlane
+		}
+	}
+	return names
 }
 
 func scalarMatchesType(node *yaml.Node, wantType reflect.Type) bool {
@@ -160,7 +165,9 @@ func scalarMatchesType(node *yaml.Node, wantType reflect.Type) bool {
 	}
 	switch wantType.Kind() {
 	case reflect.Bool:
-		return tag == "!!bool"
+		_, err := parseBool(node.Value)
+		isUnquoted := node.Style == 0
+		return tag == "!!bool" || isUnquoted && err == nil // YAML 1.2 reads yes and no as text.
 	case reflect.Int:
 		return tag == "!!int"
 	default:

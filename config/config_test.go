@@ -171,8 +171,15 @@ func TestBadValues(t *testing.T) {
 	for _, c := range []struct{ yaml, want string }{
 		{"manifest: [/a]", "F:1: manifest: unknown key: did you mean manifests?"},
 		{"INGRESSCLASS: x", "F:1: INGRESSCLASS: unknown key: write ingressClass"},
-		{"mode: managed", "F:1: mode: unknown key: write proxy.mode"},
-		{"proxy.mode: managed", "F:1: proxy.mode: unknown key: write proxy.mode"},
+		{"mode: managed", "F:1: mode: unknown key: write proxy: {mode: …}"},
+		{"proxy.mode: managed", "F:1: proxy.mode: unknown key: write proxy: {mode: …}"},
+		{"vip.nopreempt: true", "F:1: vip.nopreempt: unknown key: write vip: {nopreempt: …}"},
+		{"vip.noprempt: true", "F:1: vip.noprempt: unknown key: did you mean vip: {nopreempt: …}?"},
+		{"status.enabled: false", "F:1: status.enabled: unknown key: write status: {enabled: …}"},
+		{"metrics.remote.listen: x", "F:1: metrics.remote.listen: unknown key: write metrics: {remote: {listen: …}}"},
+		{"metrics: {remote.listen: x}", "F:1: metrics.remote.listen: unknown key: write remote: {listen: …}"},
+		{"metrics.remote: {listen: x}", "F:1: metrics.remote: unknown key: write metrics: {remote: …}"},
+		{"proxy: {nopreempt: true}", "F:1: proxy.nopreempt: unknown key: write vip: {nopreempt: …} at the top level"},
 		{"\nproxy:\n  mdoe: managed", "F:3: proxy.mdoe: unknown key: did you mean proxy.mode?"},
 		{"xyzzy: 1", "F:1: xyzzy: unknown key: 'headgate help keys' lists the keys"},
 		{"gossip: {cluster: edge}\nloadBalancer: {directReturn: false}\nloadBalancer: {perNamespace: 3}",
@@ -344,7 +351,8 @@ func TestBadValues(t *testing.T) {
 		// reconcile.window, whose default is 20ms, is the lower limit of maxDelay.
 		{"reconcile: {maxDelay: 1ms}", "F:1: reconcile.maxDelay: 1ms is out of range: write a value from 20ms to 10s"},
 		{
-			"sslRedirect: 1\nhttps: x", "F:1: sslRedirect: a number where true or false is expected\nF:2: https: unknown key: write listeners.https",
+			"sslRedirect: 1\nhttps: x",
+			"F:1: sslRedirect: a number where true or false is expected\nF:2: https: unknown key: write listeners: {https: …}",
 		},
 	} {
 		t.Run(c.yaml, func(t *testing.T) {
@@ -403,14 +411,11 @@ func TestErrorsNameTheVariableOrFlag(t *testing.T) {
 			want: `HEADGATE_PROXY_WORKERPROCESSES: proxy.workerProcesses: "" is not a number: write a whole number`,
 		},
 		"boolean": {
-			env: "HEADGATE_SSLREDIRECT", value: "yes", want: `HEADGATE_SSLREDIRECT: sslRedirect: "yes" is neither true nor false`,
+			env: "HEADGATE_SSLREDIRECT", value: "maybe", want: `HEADGATE_SSLREDIRECT: sslRedirect: "maybe" is neither true nor false`,
 		},
 		"entry of a list": {
 			env: "HEADGATE_TRUSTEDPROXIES", value: "10.0.0.0/8,x",
 			want: `HEADGATE_TRUSTEDPROXIES: trustedProxies[1]: "x" is not a CIDR: write one such as 10.0.0.0/8 or 2001:db8::/32`,
-		},
-		"unknown variable": {
-			env: "HEADGATE_PROXYMODE", value: "x", want: "environment: HEADGATE_PROXYMODE: unknown variable: did you mean HEADGATE_PROXY_MODE?",
 		},
 		"flag": {
 			key: "log.level", value: "loud", want: `--set: log.level: "loud" is not known: write debug or info or warn or error`,
@@ -675,5 +680,24 @@ func TestRuntimeDirIsFoundInAnInvalidFile(t *testing.T) {
 	}
 	if got, found := StateDirOf("", []Override{{Flag: "--state-dir", Key: "stateDir", Value: "relative"}}); found {
 		t.Errorf("a relative stateDir: %q", got)
+	}
+}
+
+func TestOnlyCheckEnvironmentRefusesAnUnknownVariable(t *testing.T) {
+	t.Setenv("HEADGATE_PROXYMODE", "x")
+	if _, err := Load(writeConfigFile(t, ""), nil, SourceOptional); err != nil {
+		t.Errorf("Load fails: %v", err)
+	}
+	const want = "environment: HEADGATE_PROXYMODE: unknown variable: did you mean HEADGATE_PROXY_MODE?"
+	if err := CheckEnvironment(); err == nil || err.Error() != want {
+		t.Errorf("error: %v\nwant:  %s", err, want)
+	}
+}
+
+func TestYesAndNoAreBooleansOnlyWhereOneIsExpected(t *testing.T) {
+	t.Setenv("HEADGATE_ALLOWAPPLY", "no")
+	c, err := Load(writeConfigFile(t, "standalone: yes\nhsts: {enabled: No}\ningressClass: no"), nil, SourceOptional)
+	if err != nil || !c.Standalone || c.HSTS.Enabled || c.AllowApply || c.IngressClass != "no" {
+		t.Errorf("standalone %t, hsts %t, allowApply %t, class %q, error %v", c.Standalone, c.HSTS.Enabled, c.AllowApply, c.IngressClass, err)
 	}
 }

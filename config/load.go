@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/viper"
 	"go.yaml.in/yaml/v3"
 
+	"headgate/internal/boundedfile"
 	"headgate/internal/lazyregexp"
 	"headgate/internal/textfile"
 )
@@ -52,7 +53,7 @@ func (h Host) Load(file string, overrides []Override, sourceRequirement SourceRe
 	if l.isUnreadable(errs) {
 		return Config{}, joinFieldErrors(errs) // viper cannot read the file, so all its keys would seem to be missing
 	}
-	errs = append(errs, l.checkNames()...)
+	errs = append(errs, l.checkOverrideKeys()...)
 	c := h.defaults()
 	mergeErrs := l.merge(text, &c)
 	errs = append(errs, withoutFollowUpErrors(mergeErrs, errs)...)
@@ -121,12 +122,14 @@ func (l *loader) isUnreadable(errs []*FieldError) bool {
 	return len(errs) > 0 && errs[0].Key == "" || l.hasDuplicate
 }
 
+const maxFileBytes = 16 << 20
+
 func (l *loader) read() ([]byte, error) {
 	named := l.file != ""
 	if !named {
 		l.file = DefaultFile
 	}
-	text, err := os.ReadFile(l.file)
+	text, err := boundedfile.Read(l.file, maxFileBytes)
 	switch {
 	case err == nil:
 		text, err = textfile.Decode(text)
@@ -143,25 +146,37 @@ func (l *loader) read() ([]byte, error) {
 	return nil, fmt.Errorf("read configuration: %w", err)
 }
 
-// testPrefix is the prefix of the test suite's environment variables. Daemons that tests start inherit them, so they are not errors.
-const testPrefix = EnvPrefix + "_TEST_"
-
-// checkNames rejects unknown HEADGATE_… variables and --set keys, so that a typo is not silently ignored.
-func (l *loader) checkNames() []*FieldError {
-	known := keyNames()
-	for _, r := range renamedKeys() {
-		known = append(known, r.former)
-	}
-	var variables []string
-	for _, key := range known {
-		variables = append(variables, EnvName(key))
-	}
+// checkOverrideKeys rejects unknown --set keys, so that a typo is not silently ignored.
+func (l *loader) checkOverrideKeys() []*FieldError {
+	known := currentAndFormerKeys()
 	var errs []*FieldError
 	for _, o := range l.overrides {
 		if !contains(known, o.Key) {
 			errs = append(errs, &FieldError{Place: o.Flag, Key: o.Key, Message: "unknown key" + suggestKey(o.Key, keyNames())})
 		}
 	}
+	return errs
+}
+
+func currentAndFormerKeys() []string {
+	known := keyNames()
+	for _, r := range renamedKeys() {
+		known = append(known, r.former)
+	}
+	return known
+}
+
+// testPrefix is the prefix of the test suite's environment variables. Daemons that tests start inherit them, so they are not errors.
+const testPrefix = EnvPrefix + "_TEST_"
+
+// CheckEnvironment rejects unknown HEADGATE_… variables, with one *FieldError for each. Load ignores them, because a user's shell or CI
+// job may have variables of its own, such as HEADGATE_VERSION.
+func CheckEnvironment() error {
+	var variables []string
+	for _, key := range currentAndFormerKeys() {
+		variables = append(variables, EnvName(key))
+	}
+	var errs []*FieldError
 	for _, pair := range os.Environ() {
 		name, _, _ := strings.Cut(pair, "=")
 		ours := strings.HasPrefix(name, EnvPrefix+"_") && !strings.HasPrefix(name, testPrefix)
@@ -169,7 +184,7 @@ func (l *loader) checkNames() []*FieldError {
 			errs = append(errs, &FieldError{Place: "environment", Key: name, Message: "unknown variable" + suggestKey(name, variables)})
 		}
 	}
-	return errs
+	return joinFieldErrors(errs)
 }
 
 // EnvName gives the environment variable of a key: "proxy.mode" is HEADGATE_PROXY_MODE.

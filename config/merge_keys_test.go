@@ -26,3 +26,16 @@ func TestMergeKeys(t *testing.T) {
 		}
 	}
 }
+
+func TestAWrittenKeyBeatsAMergeKeyBelowIt(t *testing.T) {
+	text := "dashboard:\n  tokens:\n" +
+		"  - {name: ci, sha256: " + strings.Repeat("a", 64) + ", <<: &usual {role: admin}}\n" +
+		"  - {name: grafana, role: viewer, sha256: " + strings.Repeat("b", 64) + ", <<: *usual}\n"
+	c, err := Load(writeConfigFile(t, text), nil, SourceOptional)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if ci, grafana := c.Dashboard.Tokens[0].Role, c.Dashboard.Tokens[1].Role; ci != "admin" || grafana != "viewer" {
+		t.Errorf("the roles are %s and %s, want admin and viewer", ci, grafana)
+	}
+}

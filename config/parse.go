@@ -37,9 +37,9 @@ func parseScalar(text string, target reflect.Type) (any, error) {
 
 func parseBool(text string) (any, error) {
 	switch text {
-	case "true":
+	case "true", "yes", "Yes", "YES":
 		return true, nil
-	case "false":
+	case "false", "no", "No", "NO":
 		return false, nil
 	}
 	return nil, fmt.Errorf("%q is neither true nor false", text)

@@ -6,6 +6,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"headgate/internal/boundedfile"
 	"headgate/internal/textfile"
 )
 
@@ -49,7 +50,7 @@ func folderOf(key string, field func(*Config) *string, file string, overrides []
 }
 
 func foldersIn(file string) Config {
-	text, err := os.ReadFile(file)
+	text, err := boundedfile.Read(file, maxFileBytes)
 	if err != nil {
 		return Config{}
 	}

@@ -43,25 +43,16 @@ func (sizes anchorSizes) measure(node *yaml.Node) (size, added int) {
 	return size, added
 }
 
-// Dialect decides between a key and a merge key below it that brings the same key.
-type Dialect int
-
-// For Kubectl the merged value wins. For Kustomize the mapping's own value wins, as YAML specifies.
-const (
-	Kubectl Dialect = iota
-	Kustomize
-)
-
 // Expand returns a copy of a tree without anchors, aliases and merge keys. The nodes keep their lines, and repeated keys stay.
-func Expand(root *yaml.Node, dialect Dialect) (*yaml.Node, error) {
+// A mapping's own key wins over a merged one, as YAML specifies. With kubectl and ToJSON, it loses to a merge key below it.
+func Expand(root *yaml.Node) (*yaml.Node, error) {
 	if err := checkGrowth(root); err != nil {
 		return nil, err
 	}
-	return expander{dialect: dialect, ancestors: map[*yaml.Node]bool{}}.expand(root)
+	return expander{ancestors: map[*yaml.Node]bool{}}.expand(root)
 }
 
 type expander struct {
-	dialect   Dialect
 	ancestors map[*yaml.Node]bool
 }
 
@@ -117,7 +108,7 @@ func (e expander) merge(content []*yaml.Node) (merged []*yaml.Node, _ error) {
 				return nil, errorAt(key, "map merge requires map or sequence of maps as the value")
 			}
 			for inherited := range slices.Chunk(source.Content, 2) {
-				if e.dialect == Kubectl || !isOwn[inherited[0].Value] {
+				if !isOwn[inherited[0].Value] {
 					set(inherited)
 				}
 			}

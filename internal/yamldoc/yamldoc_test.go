@@ -1,9 +1,11 @@
 package yamldoc
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -66,12 +68,40 @@ func expandText(text string) (string, error) {
 	if err := yaml.Unmarshal([]byte(text), &tree); err != nil {
 		return "", err
 	}
-	expanded, err := Expand(&tree, Kubectl)
+	expanded, err := Expand(&tree)
 	if err != nil {
 		return "", err
 	}
 	out, err := yaml.Marshal(expanded)
 	return string(out), err
+}
+
+// withMergeKeysFirst rewrites a document so that kubectl, too, lets each mapping's own keys win.
+func withMergeKeysFirst(t *testing.T, text string) string {
+	t.Helper()
+	var rewrite func(node *yaml.Node) *yaml.Node
+	rewrite = func(node *yaml.Node) *yaml.Node {
+		copied := *cmp.Or(node.Alias, node)
+		var merges, others []*yaml.Node
+		for i, child := range copied.Content {
+			if copied.Kind == yaml.MappingNode && isMergeKey(copied.Content[i-i%2]) {
+				merges = append(merges, rewrite(child))
+			} else {
+				others = append(others, rewrite(child))
+			}
+		}
+		copied.Anchor, copied.Content = "", slices.Concat(merges, others)
+		return &copied
+	}
+	var tree yaml.Node
+	if err := yaml.Unmarshal([]byte(text), &tree); err != nil {
+		t.Fatal(err)
+	}
+	out, err := yaml.Marshal(rewrite(&tree))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(out)
 }
 
 func TestGeneratedDocumentsAreReadAsKubectlReadsThem(t *testing.T) {
@@ -82,6 +112,7 @@ func TestGeneratedDocumentsAreReadAsKubectlReadsThem(t *testing.T) {
 		if got, err := ToJSON([]byte(text)); err != nil || string(got) != want {
 			t.Fatalf("%s\ngot %s, %v\nwant %s", text, got, err, want)
 		}
+		want = decodeAsKubectl(t, withMergeKeysFirst(t, text))
 		if got, err := expandText(text); err != nil || strings.ContainsAny(got, "&*") || decodeAsKubectl(t, got) != want {
 			t.Fatalf("%s\nexpands to %s, %v\nwant %s", text, got, err, want)
 		}

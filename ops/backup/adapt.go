@@ -74,7 +74,7 @@ func (adapter *hostAdapter) adapt(text []byte) ([]byte, error) {
 		return text, err
 	}
 	// Otherwise a change of an anchored value would change other keys too.
-	root, err := yamldoc.Expand(document.Content[0], yamldoc.Kubectl)
+	root, err := yamldoc.Expand(document.Content[0])
 	if err != nil {
 		return text, err
 	}

@@ -329,6 +329,10 @@ func TestHostSpecificValues(t *testing.T) {
 			config: namedLeft, hostname: "edge1", iface: "eth0", address: sameSubnet,
 			wantLine: `gossip.host: "left" is now "edge1"`,
 		},
+		"a written key beats a merged one": {
+			config:   strings.Replace(namedLeft, "host: left,", "host: left, <<: {host: merged},", 1),
+			hostname: "edge1", iface: "eth0", address: sameSubnet, wantLine: `gossip.host: "left" is now "edge1"`,
+		},
 		"a new address is no member yet": {
 			config: namedLeft, hostname: "edge1", iface: "eth0", address: sameSubnet,
 			wantLine: "gossip.members has no address",

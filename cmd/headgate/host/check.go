@@ -63,6 +63,9 @@ func runCheck(cmd *cobra.Command, checks func(context.Context, doctor.Subject) d
 	}
 	file := cmd.Flag("config").Value.String()
 	c, err := config.DetectHost().Load(file, overrides, config.SourceRequired)
+	if err == nil {
+		err = config.CheckEnvironment()
+	}
 	if err != nil {
 		return doctor.InvalidConfigReport(err), nil
 	}

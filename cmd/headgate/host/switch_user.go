@@ -1,6 +1,7 @@
 package host
 
 import (
+	"fmt"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -55,9 +56,15 @@ type runFunc = func(*cobra.Command, []string) error
 func runAs(u unit, run runFunc) runFunc { return switchUser(u, run, runInChild) }
 
 // serveAs is like runAs, but for a long-running process. Without a terminal, it replaces the current process instead of starting a
-// child, so that systemd keeps watching the same PID.
+// child, so that systemd keeps watching the same PID. It refuses unknown variables, so that a typo in a unit is not silently ignored.
 func serveAs(u unit, run runFunc) runFunc {
-	return switchUser(u, run, func(cmd *cobra.Command, target account.Account, u unit) error {
+	checkAndRun := func(cmd *cobra.Command, args []string) error {
+		if err := config.CheckEnvironment(); err != nil {
+			return cli.UsageError(fmt.Errorf("configuration:\n%w", err))
+		}
+		return run(cmd, args)
+	}
+	return switchUser(u, checkAndRun, func(cmd *cobra.Command, target account.Account, u unit) error {
 		if account.HasTerminal() {
 			return runInChild(cmd, target, u)
 		}

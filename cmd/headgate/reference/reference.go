@@ -47,9 +47,11 @@ headgate reads %s, or the file given by --config; then environment variables; th
 sources override earlier ones. headgate rejects an unknown key, a wrong type or an out-of-range value at startup.
 The error gives the line, the key and a correction.
 
+In the name of a key, a dot means nesting: write vip.nopreempt as vip: {nopreempt: true}. A boolean may also be yes or no.
+
 Every key has an environment variable, such as HEADGATE_PROXY_MODE for proxy.mode, and can be set by a flag:
---set proxy.mode=managed. In both, lists are separated by commas. An unknown variable HEADGATE_…
-is refused, too.
+--set proxy.mode=managed. In both, lists are separated by commas. The daemons and headgate check
+refuse an unknown variable HEADGATE_…, too.
 
 Sizes are written as 512KiB, 32MiB, 2GiB; durations as 20ms, 60s, 5m, 1h.
 

@@ -26,14 +26,19 @@ type Raw struct {
 
 // Split returns the objects in a YAML or JSON file, with Lists expanded into their items. Documents without a kind, such as Helm
 // values, are skipped. For a syntax error, it returns only a Fault.
-func Split(name string, content []byte) ([]Raw, *snapshot.Fault) {
+func Split(name string, content []byte) ([]Raw, *snapshot.Fault) { return SplitPart(name, content, 0) }
+
+// SplitPart is like Split, for the part of a file that follows linesBefore lines.
+func SplitPart(name string, content []byte, linesBefore int) ([]Raw, *snapshot.Fault) {
 	all, err := parseDocuments(name, content)
 	var syntax *syntaxError
 	if errors.As(err, &syntax) {
-		return nil, &snapshot.Fault{Origin: formatOrigin(name, syntax.line), Message: syntax.text}
+		return nil, &snapshot.Fault{Origin: formatOrigin(name, linesBefore+syntax.line), Message: syntax.text}
 	}
 	var objects []Raw
 	for _, d := range all {
+		d.line += linesBefore
+		d.lineOffset += linesBefore
 		objects = appendRaw(objects, name, d, header{})
 	}
 	return objects, nil
@@ -115,7 +120,7 @@ func (r Raw) JSONForKustomize() []byte {
 	if r.document.node == nil || !yamldoc.HasMergeKey(r.document.node) {
 		return r.JSON
 	}
-	if expanded, err := yamldoc.Expand(r.document.node, yamldoc.Kustomize); err == nil {
+	if expanded, err := yamldoc.Expand(r.document.node); err == nil {
 		if text := lenientJSON(expanded); text != nil {
 			return withTypeMeta(text, header{APIVersion: r.APIVersion, Kind: r.Kind})
 		}

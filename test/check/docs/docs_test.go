@@ -19,6 +19,8 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/config"
+	"headgate/gateway/filter/all"
 	"headgate/test/kit/markdown"
 	"headgate/test/kit/product"
 	"headgate/test/kit/search"
@@ -344,6 +346,26 @@ func TestAlertsAndGrafanaUseMetricsThatExist(t *testing.T) {
 			// A metric has a row in the reference's table. A histogram is listed there without the suffix "_bucket".
 			if !strings.Contains(reference, "| `"+strings.TrimSuffix(metric, "_bucket")+"` |") {
 				t.Errorf("%s: there is no metric %s", name, metric)
+			}
+		}
+	}
+}
+
+// Prose may shorten a name, but a line that is copied from a code block must work.
+func TestCodeBlocksHaveNestedKeysAndPrefixedAnnotations(t *testing.T) {
+	key := regexp.MustCompile(`(?m)^\s*([\w.-]+): `)
+	annotations := all.NewReader("")
+	for _, p := range readPages(t) {
+		blocks, _ := markdown.Split(p.text)
+		for _, b := range blocks {
+			for _, match := range key.FindAllStringSubmatch(b.Text, -1) {
+				name := match[1]
+				isDottedKey := strings.Contains(name, ".") && slices.ContainsFunc(config.Keys(), func(k config.Key) bool { return k.Name == name })
+				// Some annotations have names such as "affinity", and the report of migrate has indented lines about annotations.
+				isBareAnnotation := strings.Contains(name, "-") && annotations.Knows(name) && (b.Language == "yaml" || match[0][0] != ' ')
+				if isDottedKey || isBareAnnotation {
+					t.Errorf("%s:%d: write %s as a file must have it", p.path, b.Line, name)
+				}
 			}
 		}
 	}
