@@ -1,7 +1,7 @@
 ---
 namespace: headgate
 name: edge
-version: 1.1.0
+version: 1.1.1
 readme: README.md
 authors:
   - The headgate maintainers

@@ -36,7 +36,8 @@ func newProductionInventory(t *testing.T) *controlNode {
 	writeFile(t, filepath.Join(node.dir, "configure.yml"), configurePlaybook)
 	for key, value := range map[string]any{
 		"edge_directory":  filepath.Join(node.dir, "{{ inventory_hostname }}"),
-		"edge_gossip_key": gossipKey, "edge_interface": "eth0", "edge_vips": []string{"192.0.2.10", "2001:db8::10"}, "edge_priority": 150,
+		"edge_gossip_key": gossipKey, "edge_interface": "eth0", "edge_vips": []string{"192.0.2.10", "2001:db8::10"},
+		"edge_priority":   "{{ 150 if inventory_hostname == 'edge1' else 100 }}",
 		"edge_api_server": "https://10.0.0.1:6443", "edge_api_ca": "-----BEGIN CERTIFICATE-----\n", "edge_api_token": apiToken,
 		"edge_dashboard_tokens": []map[string]string{{"name": "ci", "role": "admin", "sha256": "{{ edge_api_token | hash('sha256') }}"}},
 		"edge_config": map[string]any{
@@ -91,7 +92,8 @@ func TestRoleWritesValidConfig(t *testing.T) {
 	node.assertConfigValid("edge1")
 	written := product.Read(t, filepath.Join(node.dir, "edge1", "headgate.yaml"))
 	for _, part := range []string{
-		"0.0.0.0:9789", "ingressNginx: true", "name: ci", "asn: 64500", fmt.Sprintf("%x", sha256.Sum256([]byte(metricsToken))),
+		"0.0.0.0:9789", "ingressNginx: true", "name: ci", "asn: 64500", "priority: 150",
+		fmt.Sprintf("%x", sha256.Sum256([]byte(metricsToken))),
 	} {
 		if !strings.Contains(written, part) {
 			t.Errorf("no %q in:\n%s", part, written)

@@ -30,13 +30,14 @@ edge_cluster_entries: >-
   {%- endfor -%}
   {{ entries }}
 edge_settings_clusters: "{{ {'clusters': edge_cluster_entries} if edge_clusters else {} }}"
-edge_settings_vip: "{{ {'vip': {'interface': edge_interface, 'addresses': edge_vips, 'priority': edge_priority}} if edge_vips else {} }}"
+# Before ansible-core 2.19, the result of a template is text even if it computes a number.
+edge_settings_vip: "{{ {'vip': {'interface': edge_interface, 'addresses': edge_vips, 'priority': edge_priority | int}} if edge_vips else {} }}"
 edge_settings_control_plane: >-
-  {{ {'vip': {'interface': edge_interface, 'controlPlane': edge_control_plane, 'priority': edge_priority}} if edge_control_plane else {} }}
+  {{ {'vip': {'interface': edge_interface, 'controlPlane': edge_control_plane, 'priority': edge_priority | int}} if edge_control_plane else {} }}
 # Until the cluster exists, the hosts run without a source and only balance its control plane.
 edge_sources: "{{ ['kubeconfig', 'clusters', 'manifests'] | select('in', edge_config | combine(edge_settings_source, edge_settings_clusters)) | list }}"
 edge_settings_standalone: "{{ {'standalone': true} if edge_control_plane and not edge_sources else {} }}"
-edge_settings_pools: "{{ {'loadBalancer': {'pools': edge_pools}, 'vip': {'priority': edge_priority}} if edge_pools else {} }}"
+edge_settings_pools: "{{ {'loadBalancer': {'pools': edge_pools}, 'vip': {'priority': edge_priority | int}} if edge_pools else {} }}"
 edge_pooled: "{{ (edge_config.loadBalancer.pools | default(edge_pools) or edge_config.loadBalancer.metallbNamespace | default('')) | length > 0 }}"
 # Release 0.2 only knows gossip.peers, the former name of gossip.members. The two must not differ, so edge_config decides.
 edge_members_key: "{{ 'members' if edge_config.gossip.members is defined else 'peers' }}"
@@ -62,7 +63,7 @@ edge_shared: >-
 edge_services: [headgate-proxy, headgate-vip, headgate]
 
 edge_wait_delay: 2
-edge_wait_retries: "{{ edge_wait_seconds // edge_wait_delay }}"
+edge_wait_retries: "{{ (edge_wait_seconds | int) // edge_wait_delay }}"
 
 # The members without their ports: "edge1:7946" becomes "edge1", and "[2001:db8::1]:7946" becomes "2001:db8::1".
 edge_member_hosts: >-
