@@ -214,7 +214,7 @@ func TestUnusableCertificatesAreNotImported(t *testing.T) {
 	for want, request := range map[string]ImportRequest{
 		"the key does not belong to the certificate": {Chain: good.Chain, Key: ca.issue(now, day, "a.test").Key},
 		"the key is missing":                         {Chain: good.Chain},
-		"the chain holds a PEM block":                {Chain: good.Key, Key: good.Key},
+		"the chain holds no PEM block":               {Chain: good.Key, Key: good.Key},
 		"expired at 2026-12-31T00:00:00Z":            ca.issue(now.Add(-2*day), day, "a.test"),
 		"not valid before 2027-01-02T00:00:00Z":      ca.issue(now.Add(day), day, "a.test"),
 		"staging environment":                        newSigner("(STAGING) Some Name").issue(now, day, "a.test"),

@@ -19,7 +19,7 @@ import (
 // Limits for the contents of a TLS Secret. The longest real-world chains have four certificates of 2 KiB each.
 const (
 	maxChainBytes  = 128 << 10
-	maxKeyBytes    = 16 << 10 // enough for an RSA key of 16384 bits, OpenSSL's maximum
+	maxKeyBytes    = 12 << 10 // in DER; enough for an RSA key of 16384 bits, OpenSSL's maximum
 	maxChainLength = 16
 	minRSABits     = 2048 // the minimum at OpenSSL's usual security level 2
 )
@@ -37,6 +37,7 @@ type Pair struct {
 }
 
 // ParsePair parses the entries tls.crt and tls.key of a Secret. It rejects certificates and keys that OpenSSL could not load.
+// As with kubectl, one combined file may serve as both entries.
 func ParsePair(data map[string][]byte) (Pair, error) {
 	return ParseLabelledPair(data["tls.crt"], data["tls.key"], Labels{Chain: "tls.crt", Key: "tls.key"})
 }
@@ -60,8 +61,7 @@ func ParseLabelledPair(chainPEM, keyPEM []byte, labels Labels) (Pair, error) {
 	return newPair(chain[0], certificatesDER(chain), key)
 }
 
-// ParseLenientPair reads tls.crt and tls.key as crypto/tls does. Unlike ParsePair, it ignores PEM blocks in tls.crt that are not
-// certificates, and accepts weak certificates.
+// ParseLenientPair reads tls.crt and tls.key as crypto/tls does. Unlike ParsePair, it accepts weak certificates.
 func ParseLenientPair(data map[string][]byte) (Pair, error) {
 	chain, chainErr := textfile.PEM(data["tls.crt"])
 	key, keyErr := textfile.PEM(data["tls.key"])
@@ -89,7 +89,7 @@ func parseChain(data []byte) ([]*x509.Certificate, error) {
 		return nil, fmt.Errorf("has %d bytes; write at most %d", len(data), maxChainBytes)
 	}
 	rules := certListRules{
-		maxCount:      maxChainLength,
+		maxCount: maxChainLength, skipOthers: true,
 		adviceIfEmpty: expectedContent, adviceIfTooLong: "the leaf and its intermediates only",
 	}
 	chain, err := rules.parse(data)
@@ -132,8 +132,8 @@ func ParsePrivateKey(data []byte) (crypto.Signer, error) {
 	switch {
 	case len(data) == 0:
 		return nil, errors.New("is missing; write the private key in PEM")
-	case len(data) > maxKeyBytes:
-		return nil, fmt.Errorf("has %d bytes; write at most %d", len(data), maxKeyBytes)
+	case len(data) > maxChainBytes: // The data may hold the chain too.
+		return nil, fmt.Errorf("has %d bytes; write at most %d", len(data), maxChainBytes)
 	}
 	blocks, err := pemBlocks(data)
 	if err != nil {
@@ -153,6 +153,9 @@ func ParsePrivateKey(data []byte) (crypto.Signer, error) {
 }
 
 func parseKeyBlock(block *pem.Block) (crypto.Signer, error) {
+	if len(block.Bytes) > maxKeyBytes {
+		return nil, errors.New("holds a key that is too long; write one of at most 16384 bits")
+	}
 	var key any
 	var err error
 	switch block.Type {

@@ -29,6 +29,15 @@ func KeyPEM(key []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
 }
 
+// FirstCertificate returns the first certificate in PEM data, which may also hold its key. It returns nil if there is no valid one.
+func FirstCertificate(data []byte) *x509.Certificate {
+	list, err := certListRules{skipOthers: true}.parse(data)
+	if err != nil {
+		return nil
+	}
+	return list[0]
+}
+
 func pemBlocks(data []byte) ([]*pem.Block, error) {
 	blocks, err := textfile.Blocks(data)
 	if err != nil {
@@ -41,6 +50,8 @@ type certListRules struct {
 	// 0 means no limit.
 	maxCount int
 	anyLabel bool
+	// skipOthers ignores blocks with another label, such as a private key or DH parameters.
+	skipOthers bool
 	// adviceIfEmpty and adviceIfTooLong complete the advice "write …" in the error messages.
 	adviceIfEmpty, adviceIfTooLong string
 }
@@ -52,6 +63,9 @@ func (r certListRules) parse(data []byte) ([]*x509.Certificate, error) {
 	}
 	var list []*x509.Certificate
 	for _, block := range blocks {
+		if r.skipOthers && block.Type != certificateLabel {
+			continue
+		}
 		c, err := x509.ParseCertificate(block.Bytes)
 		acceptedDespiteLabel := r.anyLabel && err == nil
 		switch {

@@ -5,7 +5,10 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/x509"
+	"encoding/pem"
 	"math/big"
+	"slices"
+	"strings"
 	"testing"
 )
 
@@ -54,15 +57,38 @@ func TestParseCABundle(t *testing.T) {
 	}
 }
 
-func TestOnlyTheLenientParserAcceptsAPrivateKeyInTheChain(t *testing.T) {
+func TestACombinedFileServesAsBothEntries(t *testing.T) {
 	certificate, key := selfSigned(t)
-	data := map[string][]byte{"tls.crt": append(certificate, key...), "tls.key": key}
-	if _, err := ParsePair(data); err == nil {
-		t.Error("ParsePair accepts a private key in tls.crt")
+	parameters := pem.EncodeToMemory(&pem.Block{Type: "DH PARAMETERS", Bytes: make([]byte, 20<<10)})
+	for name, file := range map[string][]byte{
+		"key first":     slices.Concat(key, certificate),
+		"key last":      slices.Concat(certificate, key),
+		"DH parameters": slices.Concat(certificate, key, parameters),
+	} {
+		for _, parse := range []func(map[string][]byte) (Pair, error){ParsePair, ParseLenientPair} {
+			pair, err := parse(map[string][]byte{"tls.crt": file, "tls.key": file})
+			if err != nil || !bytes.Equal(CertificatesPEM(pair.Chain), certificate) || !bytes.Equal(KeyPEM(pair.Key), key) {
+				t.Errorf("%s: got %d certificates and %v, want the certificate alone, and its key", name, len(pair.Chain), err)
+			}
+		}
+		if first := FirstCertificate(file); first == nil || !bytes.Equal(CertificatesPEM([][]byte{first.Raw}), certificate) {
+			t.Errorf("%s: FirstCertificate does not find the certificate", name)
+		}
 	}
-	pair, err := ParseLenientPair(data)
-	if err != nil || !bytes.Equal(CertificatesPEM(pair.Chain), certificate) || !bytes.Equal(KeyPEM(pair.Key), key) {
-		t.Errorf("ParseLenientPair returns %d certificates and %v, want the certificate alone, and its key", len(pair.Chain), err)
+}
+
+func TestOtherBlocksDoNotHideAMistake(t *testing.T) {
+	certificate, key := selfSigned(t)
+	for want, entries := range map[string][2][]byte{
+		"holds no PEM block CERTIFICATE": {key, key},
+		"cannot be read (number 2)":      {slices.Concat(key, certificate, CertificatesPEM([][]byte{{1}})), key},
+		"more than 16 certificates":      {slices.Concat(key, bytes.Repeat(certificate, maxChainLength+1)), key},
+		"a key that is too long":         {certificate, KeyPEM(make([]byte, maxKeyBytes+1))},
+	} {
+		_, err := ParsePair(map[string][]byte{"tls.crt": entries[0], "tls.key": entries[1]})
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
 	}
 }
 

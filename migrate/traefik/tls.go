@@ -2,13 +2,12 @@ package traefik
 
 import (
 	"cmp"
-	"crypto/x509"
-	"encoding/pem"
 	"slices"
 	"strings"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/gateway/pki"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/framework"
 	"headgate/migrate/report"
@@ -145,10 +144,8 @@ func (t *translation) dnsNamesOf(secret snapshot.Key) []string {
 		return names
 	}
 	data, _ := t.SecretData(secret.Namespace, secret.Name)
-	if block, _ := pem.Decode([]byte(data["tls.crt"])); block != nil {
-		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
-			names = leaf.DNSNames
-		}
+	if leaf := pki.FirstCertificate([]byte(data["tls.crt"])); leaf != nil {
+		names = leaf.DNSNames
 	}
 	for _, o := range t.Objects("Certificate") {
 		if o.Namespace == secret.Namespace && o.Get("spec.secretName").Text() == secret.Name {

@@ -1,7 +1,6 @@
 package bundle
 
 import (
-	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -18,6 +17,7 @@ import (
 	"headgate/api/vipclient"
 	"headgate/component/acme/dns01"
 	"headgate/config"
+	"headgate/gateway/pki"
 	"headgate/group/gossip"
 	"headgate/internal/account"
 	"headgate/internal/textfile"
@@ -221,10 +221,8 @@ func userSummary(s *scrubber, user *api.AuthInfo) string {
 	if user.TokenFile != "" {
 		fmt.Fprintf(&b, " tokenFile %s", user.TokenFile)
 	}
-	if block, _ := pem.Decode(user.ClientCertificateData); block != nil {
-		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
-			fmt.Fprintf(&b, " certificate of %s until %s", leaf.Subject, leaf.NotAfter.UTC().Format(time.RFC3339))
-		}
+	if leaf := pki.FirstCertificate(user.ClientCertificateData); leaf != nil {
+		fmt.Fprintf(&b, " certificate of %s until %s", leaf.Subject, leaf.NotAfter.UTC().Format(time.RFC3339))
 	}
 	if user.Exec != nil {
 		fmt.Fprintf(&b, " plug-in %s", user.Exec.Command)

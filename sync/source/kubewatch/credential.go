@@ -1,16 +1,15 @@
 package kubewatch
 
 import (
-	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
-	"encoding/pem"
 	"os"
 	"strings"
 	"time"
 
 	"k8s.io/client-go/rest"
 
+	"headgate/gateway/pki"
 	"headgate/gateway/snapshot"
 )
 
@@ -30,12 +29,8 @@ type Credential struct {
 // itself and has no known expiry, so the result for it is the zero value.
 func credentialOf(config *rest.Config) Credential {
 	token, _ := TokenOf(config) // If the token file is unreadable, requests to the API server fail, and Source.Health reports that.
-	block, _ := pem.Decode(config.CertData)
-	if block == nil {
-		return token
-	}
-	leaf, err := x509.ParseCertificate(block.Bytes)
-	if err != nil {
+	leaf := pki.FirstCertificate(config.CertData)
+	if leaf == nil {
 		return token
 	}
 	tokenHasExpiry := token.Kind != ""
