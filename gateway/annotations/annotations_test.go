@@ -143,6 +143,29 @@ func TestMisspelledNamesGetASuggestion(t *testing.T) {
 	}
 }
 
+func TestAnExactNameWithoutItsPrefixIsReported(t *testing.T) {
+	const prefix = annotations.DefaultPrefix + "/"
+	for written, c := range map[string]struct {
+		intended    string
+		failsClosed bool
+	}{
+		"limit-rps":                   {intended: prefix + "limit-rps"},
+		"headgate.io/proxy-body-size": {intended: prefix + "proxy-body-size"},
+		"acme":                        {intended: "headgate.io/acme"},
+		"auth-url":                    {intended: prefix + "auth-url", failsClosed: true},
+		"headgate.io/auth-url":        {intended: prefix + "auth-url", failsClosed: true},
+	} {
+		_, faults := all.NewReader("").Read(map[string]string{written: "10"})
+		if len(faults) != 1 || !strings.HasSuffix(faults[0].Message, "write "+c.intended) || faults[0].FailsClosed != c.failsClosed ||
+			(faults[0].Kind == annotations.Invalid) != c.failsClosed {
+			t.Errorf("%s: got %+v, want %+v", written, faults, c)
+		}
+	}
+	if _, faults := all.NewReader("").Read(map[string]string{"limit-rp": "1", "example.com/limit-rps": "1"}); len(faults) > 0 {
+		t.Errorf("annotations of other tools are reported: %+v", faults)
+	}
+}
+
 // A rewrite target consists of literal text and the capture groups $1 to $9. So "$12" is group 1, followed by the text "2".
 func TestParseRewriteTarget(t *testing.T) {
 	literal := func(s string) model.RewritePart { return model.RewritePart{Literal: s} }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"headgate/gateway/claim"
 	"headgate/internal/spelling"
 )
 
@@ -38,6 +39,10 @@ func (r *Reader) unknownFault(fullName string, annotations map[string]string) (F
 		return Fault{Name: fullName, Kind: Invalid, FailsClosed: true, Message: fmt.Sprintf(
 			"annotation %q is unknown, and looks like one that restricts access; write %s", fullName, intended)}, true
 	}
+	if intended := r.withRightPrefix(fullName); intended != "" {
+		return Fault{Name: fullName, Kind: Unknown,
+			Message: fmt.Sprintf("annotation %q is unknown; %s; write %s", fullName, r.unknownConsequence, intended)}, true
+	}
 	for _, reader := range r.readers() {
 		if name, ours := strings.CutPrefix(fullName, reader.prefix); ours {
 			message := fmt.Sprintf("annotation %q is unknown; %s", fullName, r.unknownConsequence)
@@ -48,6 +53,21 @@ func (r *Reader) unknownFault(fullName string, annotations map[string]string) (F
 		}
 	}
 	return Fault{}, false
+}
+
+// withRightPrefix returns the full name of an annotation that is written without a prefix or under headgate.io, or "". Only an exact name
+// counts, because other tools use annotations without a prefix too.
+func (r *Reader) withRightPrefix(fullName string) string {
+	name := strings.TrimPrefix(fullName, ServicePrefix+"/")
+	for _, reader := range r.readers() {
+		if reader.Knows(name) && reader.prefix+name != fullName {
+			return reader.prefix + name
+		}
+	}
+	if isIngress := r.headgateReader != nil; isIngress && ServicePrefix+"/"+fullName == claim.ACMEAnnotation {
+		return claim.ACMEAnnotation
+	}
+	return ""
 }
 
 func (r *Reader) readers() []*Reader {

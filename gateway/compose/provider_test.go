@@ -3,6 +3,7 @@ package compose_test
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"headgate/gateway/compose/composetest"
@@ -95,4 +96,30 @@ func TestAProviderWithoutDNSIsNotCalledOverLoopback(t *testing.T) {
 			t.Errorf("%s: the provider is called at %s, want %s", c.name, got, c.want)
 		}
 	}
+}
+
+func TestKeysThatCannotWorkGetAWarning(t *testing.T) {
+	expectWarning := func(w *composetest.World, want string) {
+		t.Helper()
+		problems := w.Build().Problems
+		if want == "" && len(problems) == 0 {
+			return
+		}
+		if want == "" || len(problems) != 1 || !problems[0].Warning || !strings.Contains(problems[0].Message, want) {
+			t.Errorf("got the problems %v, want the warning %q", problems, want)
+		}
+	}
+	secret := strings.Repeat("s", jwk.MinSecretBytes)
+	for value, want := range map[string]string{secret: "", secret + "\n": "ends in a line break", "\xff" + secret + "\n": ""} {
+		w := composetest.NewWorld()
+		w.Put("Secret a/keys", &snapshot.Secret{Type: "Opaque", Data: snapshot.SecretData{"k.hmac": []byte(value)}})
+		w.Spec("EdgePolicy a/api", `authenticate: [{jwt: {issuer: shop, audiences: [shop], secret: keys}}]`)
+		expectWarning(w, want)
+	}
+	w := composetest.NewWorld()
+	w.Spec("EdgePolicy a/api", `authenticate: [{jwt: {issuer: "https://id.example", audiences: [shop]}}]`)
+	id := w.Build().IdentityProviders[0].Value.(provider.Provider).Fetch.ID
+	w.Snapshot = new(*w.Snapshot)
+	w.Snapshot.Providers = []*snapshot.Provider{{ID: id, Keys: []jwk.Key{{Type: "OKP"}}, ExcessKeys: 8}}
+	expectWarning(w, "publishes 40 keys, and only the first 32 are used")
 }

@@ -56,13 +56,13 @@ var (
 )
 
 // FromProviderSet parses the JWK Set of an identity provider. It skips unusable keys, and fails only if no key remains.
-// It sorts the keys, because some providers return them in a different order each time.
-func FromProviderSet(text []byte) ([]Key, error) {
+// It sorts the keys, because some providers return them in a different order each time. excess counts the usable keys after the first
+// MaxKeys, which it drops.
+func FromProviderSet(text []byte) (keys []Key, excess int, err error) {
 	encodedKeys, err := splitKeySet(text)
 	if err != nil {
-		return nil, errors.New("it is not a JWK Set")
+		return nil, 0, errors.New("it is not a JWK Set")
 	}
-	var keys []Key
 	lastErr := errors.New("it has no keys")
 	for i, encodedKey := range encodedKeys {
 		switch key, err := parseKey(encodedKey); {
@@ -72,15 +72,17 @@ func FromProviderSet(text []byte) ([]Key, error) {
 			lastErr = errors.New("it has no usable key: anybody could sign with a published HMAC secret")
 		case len(keys) < MaxKeys:
 			keys = append(keys, key)
+		default:
+			excess++
 		}
 	}
 	if keys == nil {
-		return nil, lastErr
+		return nil, 0, lastErr
 	}
 	// A key may have no ID, so the order also depends on the key material: N for RSA keys, and X for all others.
 	sortKey := func(k Key) string { return k.ID + k.N + k.X }
 	slices.SortStableFunc(keys, func(a, b Key) int { return strings.Compare(sortKey(a), sortKey(b)) })
-	return keys, nil
+	return keys, excess, nil
 }
 
 // FromSet parses a JWK Set that a user has written. It skips keys that are not meant for signatures, and fails on any other unusable key.

@@ -46,7 +46,7 @@ func TestProviderSetSkipsUnusableKeys(t *testing.T) {
 	ecKey := must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
 	// x is the public key: 32 arbitrary bytes in base64, with the padding "=" that a JWK should not have.
 	padded := map[string]any{"kty": "OKP", "crv": "Ed25519", "kid": "a", "x": strings.Repeat("Zm9v", 10) + "Zm8=", "x5t": "not a hash"}
-	keys, err := FromProviderSet(jwkSet(
+	keys, _, err := FromProviderSet(jwkSet(
 		jose.JSONWebKey{KeyID: "c", Key: rsaKey(2048), Algorithm: "PS256"},
 		jose.JSONWebKey{KeyID: "b", Key: ecKey.Public(), Use: "sig"},
 		padded,
@@ -62,8 +62,8 @@ func TestProviderSetSkipsUnusableKeys(t *testing.T) {
 	if want := []string{"a:OKPEd25519", "b:ECP-384", "c:RSA"}; err != nil || !slices.Equal(describeKeys(keys), want) {
 		t.Errorf("got %q, %v; want %q", describeKeys(keys), err, want)
 	}
-	if keys, _ := FromProviderSet(jwkSet(slices.Repeat([]any{padded}, 100)...)); len(keys) != MaxKeys {
-		t.Errorf("%d of 100 keys are kept", len(keys))
+	if keys, excess, _ := FromProviderSet(jwkSet(slices.Repeat([]any{padded}, 100)...)); len(keys) != MaxKeys || excess != 100-MaxKeys {
+		t.Errorf("of 100 keys, %d are kept and %d are counted as excess", len(keys), excess)
 	}
 }
 
@@ -90,14 +90,18 @@ func TestInvalidKeysAreRejected(t *testing.T) {
 		_, err := FromSecret(value)
 		return nil, err
 	}
+	fromProviderSet := func(text []byte) ([]Key, error) {
+		keys, _, err := FromProviderSet(text)
+		return keys, err
+	}
 	p224Key := must(ecdsa.GenerateKey(elliptic.P224(), rand.Reader)).Public()
 	for want, c := range map[string]struct {
 		read func([]byte) ([]Key, error)
 		text []byte
 	}{
-		"not a JWK Set":           {FromProviderSet, []byte("<html>")},
-		"it has no keys":          {FromProviderSet, []byte(`{"keys": []}`)},
-		"published HMAC secret":   {FromProviderSet, jwkSet(jose.JSONWebKey{Key: make([]byte, 32)})},
+		"not a JWK Set":           {fromProviderSet, []byte("<html>")},
+		"it has no keys":          {fromProviderSet, []byte(`{"keys": []}`)},
+		"published HMAC secret":   {fromProviderSet, jwkSet(jose.JSONWebKey{Key: make([]byte, 32)})},
 		"key 2: it has 1024 bits": {FromSet, jwkSet(jose.JSONWebKey{Key: rsaKey(2048)}, jose.JSONWebKey{Key: rsaKey(1024)})},
 		"its alg does not fit":    {FromSet, jwkSet(jose.JSONWebKey{Key: rsaKey(2048), Algorithm: "none"})},
 		`write {"keys"`:           {FromSet, []byte(`{"kty": "RSA"}`)},

@@ -11,6 +11,8 @@ type Provider struct {
 	Keys      []jwk.Key         `json:"Keys"`
 	// KeysSince is when Keys last changed, in nanoseconds since 1970.
 	KeysSince int64 `json:"KeysSince"`
+	// ExcessKeys counts the published keys that are not in Keys because of jwk.MaxKeys.
+	ExcessKeys int `json:"-"`
 	// Origins lists the servers that the fetch must contact, each as scheme, host and port (see provider.URL.Origin). It is sorted.
 	Origins []string `json:"Origins"`
 	Err     string   `json:"Err"`

@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/filter/call"
 	"headgate/gateway/filter/rewrite"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 // Kind returns the entry that registers this filter with the gateway.
@@ -58,6 +59,12 @@ func (Filter) Kind() string { return "ext_authz" }
 func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	readHeaderNames := func(field string, list []string) []string {
 		names := filter.Tokens(r, field, list)
+		for i, name := range list {
+			if strings.Contains(name, "*") {
+				r.Warn(fmt.Sprintf("%s[%d]", field, i),
+					problem.Quote(name)+" is compared as a name, not as a pattern; list each header by its full name")
+			}
+		}
 		// A valid name has no spaces, so joining and splitting only serves to convert all names at once.
 		return strings.Fields(strings.ToLower(strings.Join(names, " ")))
 	}

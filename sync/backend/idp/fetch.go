@@ -39,10 +39,11 @@ type fetchAttempt struct {
 
 // After a failure, only origins is meaningful.
 type fetchResult struct {
-	endpoints snapshot.ProviderEndpoints
-	keys      []jwk.Key
-	lifetime  time.Duration // time until the next refresh
-	origins   []string
+	endpoints  snapshot.ProviderEndpoints
+	keys       []jwk.Key
+	excessKeys int
+	lifetime   time.Duration // time until the next refresh
+	origins    []string
 }
 
 // document is a response with status 200, and its final URL after redirects.
@@ -69,7 +70,7 @@ func (a *fetchAttempt) run(ctx context.Context) (result fetchResult, err error) 
 	if err != nil {
 		return result, err
 	}
-	result.keys, err = jwk.FromProviderSet(keySet.body)
+	result.keys, result.excessKeys, err = jwk.FromProviderSet(keySet.body)
 	if err != nil {
 		return result, errorAtURL(keySet.url, err)
 	}

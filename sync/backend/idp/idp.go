@@ -235,6 +235,7 @@ func (c *Cache) recordResult(settings *provider.Fetch, fetched fetchResult, err 
 			p.KeysSince = time.Now().UnixNano()
 		}
 		p.Endpoints = fetched.endpoints
+		p.ExcessKeys = fetched.excessKeys
 		p.Err = ""
 	})
 	keysChanged := !slices.Equal(before.Keys, after.Keys)

@@ -27,6 +27,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/jwk"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/internal/sorted"
@@ -164,6 +165,17 @@ func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
 	}
 	if fmt.Sprint(fetched.Endpoints) != fmt.Sprint(want) || len(fetched.Keys) != 1 || fetched.Err != "" {
 		t.Errorf("got %+v, want one key and %+v", fetched, want)
+	}
+}
+
+func TestKeysBeyondTheLimitAreCounted(t *testing.T) {
+	t.Parallel()
+	public, _, _ := ed25519.GenerateKey(nil)
+	keys, _ := json.Marshal(jose.JSONWebKeySet{Keys: slices.Repeat([]jose.JSONWebKey{{Key: public}}, jwk.MaxKeys+3)})
+	s := startProvider(t, map[string]http.HandlerFunc{"/keys": respondWith(string(keys))})
+	p := runCacheUntil(t, newCacheFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca"})
+	if len(p.Keys) != jwk.MaxKeys || p.ExcessKeys != 3 {
+		t.Errorf("got %d keys and %d in excess, want %d and 3", len(p.Keys), p.ExcessKeys, jwk.MaxKeys)
 	}
 }
 

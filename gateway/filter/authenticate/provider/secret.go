@@ -1,10 +1,12 @@
 package provider
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"path"
 	"slices"
+	"unicode/utf8"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
@@ -27,6 +29,10 @@ func (s Source) keysFromSecret(env *filter.Env) ([]jwk.Key, error) {
 			return nil, env.Refuse(s.keysField, problem.InvalidSecret,
 				fmt.Sprintf("%s of Secret %s cannot be used: %v", problem.Quote(name), secret.Key, err))
 		}
+		if path.Ext(name) == ".hmac" && isTextWithLineEnd(secret.Data[name]) {
+			env.Warn(s.keysField, problem.DoubtfulInput, fmt.Sprintf("%s of Secret %s ends in a line break, which counts as part of the key; "+
+				"unless the issuer signs with it too, write the entry without it, as with printf %%s", problem.Quote(name), secret.Key))
+		}
 		keys = append(keys, found...)
 	}
 	if len(keys) == 0 || len(keys) > jwk.MaxKeys {
@@ -34,6 +40,11 @@ func (s Source) keysFromSecret(env *filter.Env) ([]jwk.Key, error) {
 			fmt.Sprintf("Secret %s has %d keys for tokens; write 1 to %d, under %s", secret.Key, len(keys), jwk.MaxKeys, secretContent))
 	}
 	return keys, nil
+}
+
+// Random bytes may end in a line feed by chance, but are almost never valid UTF-8.
+func isTextWithLineEnd(value []byte) bool {
+	return utf8.Valid(value) && len(bytes.TrimRight(value, "\r\n")) < len(value)
 }
 
 // ReadsKey reports whether an entry of a Secret may hold keys.

@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/call"
+	"headgate/gateway/jwk"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -125,6 +126,11 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	s.resolveServers(r, fetched)
 	r.copyFetchResult(fetched, p)
 	s.warnIfUnavailable(env, fetched, p)
+	if fetched.ExcessKeys > 0 {
+		env.Warn(s.keysField, problem.DoubtfulInput, fmt.Sprintf("provider %s publishes %d keys, and only the first %d are used, "+
+			"so tokens that another one has signed get 401; remove unused keys there",
+			s.spec.Issuer, jwk.MaxKeys+fetched.ExcessKeys, jwk.MaxKeys))
+	}
 	return nil
 }
 
