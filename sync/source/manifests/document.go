@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"iter"
 	"path/filepath"
@@ -183,7 +182,13 @@ func (y *yamlReader) parseDocument(part rawDocument) (*document, *syntaxError) {
 	if string(asJSON) == "null" {
 		return nil, nil
 	}
-	return &document{line: part.linesBefore + node.Line, json: asJSON, node: node, lineOffset: part.linesBefore}, nil
+	d := &document{line: part.linesBefore + node.Line, json: asJSON, node: node, lineOffset: part.linesBefore}
+	if isListNode(node) {
+		if err := d.checkSize(); err != nil {
+			return nil, err
+		}
+	}
+	return d, nil
 }
 
 // parseTree returns nil, nil for a blank document.
@@ -191,7 +196,8 @@ func (y *yamlReader) parseTree(part rawDocument) (*yaml.Node, *syntaxError) {
 	if isBlank(part.text) {
 		return nil, nil
 	}
-	if len(part.text) > maxObjectBytes {
+	isOversized := len(part.text) > maxObjectBytes
+	if isOversized && !bytes.Contains(part.text, []byte("List")) { // This spares most oversized documents the parser.
 		return nil, tooLarge(part.linesBefore+1, "the document")
 	}
 	var tree yaml.Node
@@ -211,6 +217,9 @@ func (y *yamlReader) parseTree(part rawDocument) (*yaml.Node, *syntaxError) {
 	}
 	if len(tree.Content) == 0 { // tree is the document node, whose only child is the top-level value.
 		return nil, nil
+	}
+	if isOversized && !isListNode(tree.Content[0]) {
+		return nil, tooLarge(part.linesBefore+1, "the document")
 	}
 	if bytes.Contains(part.text, []byte(noBreakSpace)) {
 		if word := findNoBreakSpace(&tree); word != nil {
@@ -240,11 +249,6 @@ func findNoBreakSpace(node *yaml.Node) *yaml.Node {
 		}
 	}
 	return nil
-}
-
-func tooLarge(line int, what string) *syntaxError {
-	const maxMiB = maxObjectBytes >> 20
-	return &syntaxError{line: line, text: fmt.Sprintf("%s is larger than %d MiB: no API server would take it", what, maxMiB)}
 }
 
 // notYAML converts an error whose line counts from the start of part into an error with the line in the file.
@@ -280,8 +284,8 @@ func jsonDocuments(content []byte) ([]document, *syntaxError) {
 			return nil, &syntaxError{line: mistake.Line, text: "this is not JSON: " + mistake.Reason}
 		}
 		d := document{line: previousEndLine + bytes.Count(content[previousEnd:start], []byte("\n")), json: raw}
-		if len(raw) > maxObjectBytes {
-			return nil, tooLarge(d.line, "the object")
+		if err := d.checkSize(); err != nil {
+			return nil, err
 		}
 		// Parse the value as YAML too, to get line numbers. That fails for a few JSON escapes, which only makes error positions less precise.
 		var tree yaml.Node

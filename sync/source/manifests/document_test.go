@@ -147,3 +147,40 @@ func TestAMergedKeyMayBeOverriddenOnce(t *testing.T) {
 	expectSnapshot(t, snapshotOf(t, head), "Secret shop/b @f:1")
 	expectSnapshot(t, snapshotOf(t, head+"  name: c\n"), `fault f:6: this is not YAML: key "name" already set in map: remove one`)
 }
+
+func TestTheLimitOfAnObjectAppliesToEachItemOfAList(t *testing.T) {
+	list := func(sizes ...int) (asJSON, asYAML string) {
+		var items []string
+		for i, size := range sizes {
+			items = append(items, fmt.Sprintf(`{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c%d"}, "data": {"a": %q}}`,
+				i, strings.Repeat("x", size)))
+		}
+		return `{"apiVersion": "v1", "items": [` + strings.Join(items, ",\n") + `], "kind": "List"}`,
+			"apiVersion: &version v1\nitems:\n- " + strings.Join(items, "\n- ") + "\nkind: List\nmetadata: {resourceVersion: *version}\n"
+	}
+	longJSON, longYAML := list(900<<10, 900<<10, 900<<10, 900<<10)
+	for _, text := range []string{longJSON, longYAML} {
+		if set := Parse("f", []byte(text)); len(set.Objects) != 4 || len(set.Faults) > 0 {
+			t.Errorf("%.20s: got %d of 4 objects, and the faults %v", text, len(set.Objects), set.Faults)
+		}
+	}
+	largeJSON, largeYAML := list(1, maxObjectBytes)
+	for _, c := range []struct{ text, want string }{
+		{largeJSON, "item 2 of the List is larger than 3 MiB"},
+		{largeYAML, "item 2 of the List is larger than 3 MiB"},
+		{strings.Replace(longJSON, `"List"`, `"Lists"`, 1), "the object is larger than 3 MiB"},
+		{strings.Replace(longYAML, "kind: List", "kind: Lists", 1), "the document is larger than 3 MiB"},
+	} {
+		if set := Parse("f", []byte(c.text)); len(set.Objects) > 0 || len(set.Faults) != 1 || !strings.Contains(set.Faults[0].Message, c.want) {
+			t.Errorf("%.20s: got %d objects and the faults %v, want %q", c.text, len(set.Objects), set.Faults, c.want)
+		}
+	}
+}
+
+func TestOlderVersionsOfGatewayAPIGetNoWarning(t *testing.T) {
+	set := Parse("f", []byte(`{apiVersion: gateway.networking.k8s.io/v1beta1, kind: ReferenceGrant, metadata: {name: a},
+  spec: {from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: b}], to: [{group: "", kind: Service}]}}`))
+	if len(set.Objects) != 1 || len(set.Faults) > 0 {
+		t.Errorf("got %d objects and the faults %v", len(set.Objects), set.Faults)
+	}
+}

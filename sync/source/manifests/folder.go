@@ -290,18 +290,18 @@ func (f *folder) readFile(root *os.Root, name string, state *file) (fileContent,
 	if !info.Mode().IsRegular() {
 		return fileContent{}, errNotRegular
 	}
-	if info.Size() > maxFileBytes {
+	if info.Size() > MaxFileBytes {
 		return fileContent{}, errTooLarge
 	}
 	current := stampOf(info)
 	if state.stampIsReliable && current == state.stamp {
 		return fileContent{unchanged: true, stamp: current}, nil
 	}
-	text, err := io.ReadAll(io.LimitReader(opened, maxFileBytes+1))
+	text, err := io.ReadAll(io.LimitReader(opened, MaxFileBytes+1))
 	if err != nil {
 		return fileContent{}, err
 	}
-	if len(text) > maxFileBytes {
+	if len(text) > MaxFileBytes {
 		return fileContent{}, errTooLarge
 	}
 	// The text is kept for a long time, so drop the spare capacity of the read buffer.
@@ -327,7 +327,7 @@ func whyUnreadable(err error) string {
 	const kept = "; what it last held is still served"
 	switch {
 	case errors.Is(err, errTooLarge):
-		return fmt.Sprintf("the file is larger than %d MiB: split it"+kept, maxFileBytes>>20)
+		return fmt.Sprintf("the file is larger than %d MiB: split it"+kept, MaxFileBytes>>20)
 	case errors.Is(err, errNotRegular):
 		return "this is neither a regular file nor a link to one: remove it or give it another ending" + kept
 	case errors.Is(err, fs.ErrNotExist):

@@ -181,7 +181,7 @@ func TestLimits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := big.Truncate(maxFileBytes + 1); err != nil {
+	if err := big.Truncate(MaxFileBytes + 1); err != nil {
 		t.Fatal(err)
 	}
 	if err := big.Close(); err != nil {

@@ -265,8 +265,10 @@ func (r *parseResult) addObject(fileName string, d document, h header, k *kind) 
 	if value == nil { // The object is valid, but headgate has no use for it.
 		return
 	}
-	// The policies of other gateway products (Foreign) may have any version.
-	if h.APIVersion != k.APIVersion() && !k.Foreign() {
+	// The policies of other gateway products (Foreign) may have any version. Which versions of Gateway API a cluster serves depends on
+	// its CRDs, so only the one with other fields is reported.
+	mayBeServed := k.Foreign() || k.Group == snapshot.GatewayGroup && renamedFields(value) == ""
+	if h.APIVersion != k.APIVersion() && !mayBeServed {
 		r.faults = append(r.faults, snapshot.Fault{Origin: formatOrigin(fileName, d.line), Kind: id.kind, Key: id.key, Warning: true,
 			Message: h.APIVersion + " is an old version that no cluster serves any more; it was converted: write apiVersion: " + k.APIVersion() +
 				renamedFields(value)})

@@ -43,7 +43,8 @@ import (
 
 // Exceeding one of the limits is reported as a Fault.
 const (
-	maxFileBytes   = 16 << 20
+	// MaxFileBytes limits a file in a folder.
+	MaxFileBytes   = 16 << 20
 	maxObjectBytes = 3 << 20 // the API server's limit on the size of a request
 	maxFiles       = 10_000  // in one folder
 
