@@ -15,6 +15,7 @@ import (
 type host struct {
 	name     model.HostName
 	paths    []path // the oldest Ingress first
+	leftOut  []path // the paths that have the same match as an older entry in paths
 	canaries []path // the paths of canary Ingresses, which take a share of the requests of an entry in paths
 	// tlsIngress is the Ingress that enables TLS, or nil. secret is its certificate; an empty name means the default certificate.
 	tlsIngress *claim.Claim
@@ -59,6 +60,7 @@ func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 		t.addPath(h, path{Path: ingressHost.Fallback, ingress: c})
 	})
 	for _, h := range hostsByName {
+		t.applyRegexMode(h)
 		t.applyHostWideSettings(h)
 	}
 	// Add the aliases last, because they copy finished hosts. A real host of the same name wins.
@@ -89,12 +91,15 @@ func (t *translation) addPath(h *host, p path) {
 	if p.IsFallback() {
 		return
 	}
+	h.leftOut = append(h.leftOut, p)
 	winner := h.paths[duplicateIndex].ingress
 	addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, winner.Key())
 	// Manifest files rarely have creation times. If the times are equal, it is unknown which of the two Ingresses wins in the cluster. It may
 	// be the one whose path was left out, so fail closed if that path restricts access.
 	sameAge := p.ingress.Meta.Created.Equal(winner.Meta.Created)
-	if sameAge && whyRestricted(p.ingress, p.Path) != "" {
+	// Within one namespace, the daemon closes the winner rather than serve the path without the other's access control.
+	closesWinner := p.ingress.Meta.Namespace == winner.Meta.Namespace && !t.haveSameAccess(p.ingress, winner)
+	if (sameAge || closesWinner) && whyRestricted(p.ingress, p.Path) != "" {
 		h.failClosedReason = "two Ingresses have the same path of its host, and one restricts it"
 	}
 }
@@ -125,13 +130,9 @@ func (h *host) readTLS(c *claim.Claim) {
 }
 
 func (t *translation) applyHostWideSettings(h *host) {
-	hasRegexPath := slices.ContainsFunc(h.paths, func(p path) bool { return p.Regex })
 	for _, p := range h.paths {
-		switch {
-		case snippetOf(p.Path).HostWideRestrictionField != "": // a snippet such as "deny all", which ingress-nginx applies to the whole host
+		if snippetOf(p.Path).HostWideRestrictionField != "" { // a snippet such as "deny all", which ingress-nginx applies to the whole host
 			h.failClosedReason = "a server-snippet restricts its host"
-		case hasRegexPath && whyRestricted(p.ingress, p.Path) != "":
-			h.failClosedReason = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
 		}
 		// For the following two settings, the oldest Ingress wins.
 		asksForPassthrough := p.ingress.IngressTLS.Passthrough && p.Value == "/" && h.name != model.AnyHost

@@ -17,6 +17,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/ingress"
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 )
 
@@ -66,7 +67,7 @@ func (m *Migration) YAML() ([]byte, error) {
 			out = fmt.Appendf(out, "# %s:\n", title)
 		}
 		for _, line := range lines {
-			singleLine := strings.Join(strings.Fields(line), " ") // A line break would end the YAML comment.
+			singleLine := strings.Join(strings.Fields(textfile.Printable(line, ' ')), " ") // A line break would end the YAML comment.
 			out = fmt.Appendf(out, "#   %s\n", singleLine)
 		}
 	}

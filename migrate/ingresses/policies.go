@@ -2,6 +2,7 @@ package ingresses
 
 import (
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -169,6 +170,12 @@ func (a *access) whyUnconverted(p path) string {
 		return whyRestricted(p.ingress, p.Path)
 	}
 	return whyRestricted(a.remainingIngress, strippedPaths[at])
+}
+
+func (t *translation) haveSameAccess(a, b *claim.Claim) bool {
+	first, second := t.access[a], t.access[b]
+	return a.AccessFingerprint == b.AccessFingerprint && a.FailClosedReason == b.FailClosedReason &&
+		reflect.DeepEqual(first.checksSpec, second.checksSpec) && slices.Equal(first.policyRefs, second.policyRefs)
 }
 
 func (a *access) routeAnnotations() map[string]string {

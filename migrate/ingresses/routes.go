@@ -10,6 +10,7 @@ import (
 	"headgate/gateway/filter/redirect"
 	"headgate/gateway/model"
 	"headgate/migrate/framework"
+	"headgate/migrate/report"
 )
 
 // This file turns the paths of one Ingress host into Gateway API routes.
@@ -81,11 +82,22 @@ func (t *translation) addPassthrough(h *host, hostnames []string) {
 
 func (t *translation) ruleGroupsOf(h *host) []*ruleGroup {
 	var groups []*ruleGroup
+	pathByMatch := map[string]path{}
 	for _, p := range h.paths {
 		rules := t.convertPath(h, p)
 		if len(rules) == 0 {
 			continue
 		}
+		ruleOfPath := rules[len(rules)-1]
+		match := report.CompactJSON(ruleOfPath.Matches)
+		if other, isTaken := pathByMatch[match]; isTaken {
+			if p.IsFallback() { // The other path has taken all its requests before, too.
+				continue
+			}
+			addFinding(&t.Lost, p.ingress, "path %s becomes the same match as %s of %s, so only one of them gets requests; remove the other",
+				p.Value, other.Value, other.ingress.Key())
+		}
+		pathByMatch[match] = p
 		_, isRedirect := model.FilterOf[redirect.Filter](p.Filters.List)
 		onlyHTTPS := h.tlsIngress != nil && p.Filters.ToHTTPS != claim.RedirectNever && !isRedirect
 		// The rules of a path and its canaries must stay in one route, because their order matters.
@@ -99,7 +111,6 @@ func (t *translation) ruleGroupsOf(h *host) []*ruleGroup {
 		}
 		group := groups[at]
 		group.rules = append(group.rules, rules...)
-		ruleOfPath := rules[len(rules)-1]
 		toHTTPS := gatewayv1.HTTPRouteRule{
 			Matches: ruleOfPath.Matches, Filters: []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(permanentRedirect)},
 		}
