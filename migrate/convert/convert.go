@@ -80,7 +80,7 @@ func (r *Report) Page() *report.Page {
 	if s.Others > 0 {
 		counts += fmt.Sprintf("; %d more of other controllers", s.Others)
 	}
-	headline := fmt.Sprintf("%d of %d %s served whole (%d%%)", s.Alike, s.Total(), noun, r.AlikePercent)
+	headline := fmt.Sprintf("%d of %d %s served whole", s.Alike, s.Total(), noun)
 	return &report.Page{
 		From: strings.Join(r.Products, ", "), Installation: headline, Title: headline, Noun: "Routes", Counts: counts,
 		Summary: s, Findings: r.Findings, Routes: r.Routes, Settings: r.Settings, Plan: r.Plan, Rollback: r.Rollback,

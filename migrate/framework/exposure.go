@@ -30,7 +30,7 @@ var adminService = lazyregexp.New(`-(admin|manager|portal|portalapi|dashboard|me
 // that select the proxy, and podTemplate describes its pods. The second result is the input field that shows the exposure, such as a
 // Service's spec.type.
 //
-// An external Service for the admin API does not change that.
+// The proxy is Private if clients can reach it only through private Services. An external Service for the admin API does not change that.
 func ExposureOf(services []*Object, podTemplate Field) (Exposure, Field) {
 	externalServices := slices.DeleteFunc(slices.Clone(services), isPrivateService)
 	servesExternalClients := slices.ContainsFunc(externalServices, func(s *Object) bool { return !adminService.MatchString(s.Name) })

@@ -26,6 +26,8 @@ import (
 type build struct {
 	deployment
 	objects []object
+	// variables is applied to the files before the build, unless Flux deploys them.
+	variables substitution
 	// files has the absolute paths of all files that the build uses.
 	files map[string]bool
 	notes findingCollector
@@ -74,6 +76,7 @@ func (b *build) withoutFiles(files map[string]bool) *build {
 // If the build fails, the result has the reason, and the objects without any patches.
 func (f *Files) buildDeployment(d deployment) *build {
 	b := &build{deployment: d, files: map[string]bool{}}
+	b.variables = f.substitutionFor(&b.deployment)
 	if d.Folder == "" {
 		level := report.Alike
 		// Patches may change objects of the files, which win over those of the cluster.
@@ -131,6 +134,10 @@ func (s *stager) runKustomize(top *stagedFolder) (err error) {
 			openapi.ResetOpenAPI()
 		}
 	}()
+	if s.Silence != nil {
+		restore := s.Silence()
+		defer restore()
+	}
 	resources, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(s.memory, "/"+top.name)
 	if err != nil {
 		return err
@@ -245,8 +252,10 @@ func (f *Files) finishObject(b *build, o object, findings *findingCollector) []D
 	const substituteKey = fluxGroup + "/substitute"
 	// Flux skips the substitution for an object that has this label or annotation with the value "disabled".
 	optsOut := meta.Labels[substituteKey] == "disabled" || meta.Annotation(substituteKey).Peek() == "disabled"
+	variables := f.substitutionFor(&b.deployment)
+	maps.Copy(variables.overridable, b.variables.overridable)
 	if b.By == byFlux && !optsOut {
-		text = f.substitute(text, b.Variables)
+		text = variables.apply(text)
 	}
 	// Parse the text again, because the substitution may have broken it.
 	objects, fault := manifests.Split(o.origin, text)
@@ -258,9 +267,9 @@ func (f *Files) finishObject(b *build, o object, findings *findingCollector) []D
 		return nil
 	}
 	d := Document{Raw: objects[0], Built: true, failure: b.failure, file: o.file, deployedFolder: b.Folder, generator: o.generator}
-	d.Origin = o.origin
+	d.Origin, d.overridable = o.origin, variables.overridable
 	// A namespace from a kustomization overrides the object's own. The deployment's and the command's namespaces are only defaults.
-	fromKustomization := string(f.substitute([]byte(o.namespace), b.Variables))
+	fromKustomization := string(variables.apply([]byte(o.namespace)))
 	d.Key.Namespace = cmp.Or(fromKustomization, d.Key.Namespace, b.Namespace, f.Namespace)
 	if b.failure.Reason != "" {
 		d.UnreliableReason = b.failure.File + " cannot be built, and its patches may restrict access; see the finding for that file"

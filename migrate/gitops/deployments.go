@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/migrate/report"
+	"headgate/sync/source/manifests"
 )
 
 const fluxGroup = "kustomize.toolkit.fluxcd.io"
@@ -37,8 +38,12 @@ type deployment struct {
 	// Namespace is given to objects that have none.
 	Namespace string
 	Variables map[string]string // the values for Flux's substitution of ${NAME}
-	// Settings are the names of the ConfigMaps from which Flux takes more variables (postBuild.substituteFrom).
-	Settings []string
+	// Sources are the objects from which Flux takes more variables.
+	Sources []sourceRef
+	// Substitutes is set for a Flux Kustomization with a section postBuild. Without one, Flux leaves all text as it is.
+	Substitutes bool
+	// Directory is set if Argo CD applies the files of Folder as they are.
+	Directory *argoDirectory
 	// Failure explains why the Flux or Argo CD object could not be read completely, so that patches may be missing.
 	Failure failure
 	// Resources lists what is deployed from a folder without a kustomization.
@@ -65,7 +70,7 @@ type fluxSpec struct {
 	Images                                        []types.Image
 	Patches                                       []types.Patch
 	CommonMetadata                                struct{ Annotations, Labels map[string]string }
-	PostBuild                                     struct {
+	PostBuild                                     *struct {
 		Substitute     map[string]any
 		SubstituteFrom []struct{ Kind, Name string }
 	}
@@ -109,6 +114,10 @@ func (f *Files) fluxDeployment(document Document) []deployment {
 	for i, p := range out.Additions.Patches {
 		out.Additions.Patches[i].Patch = f.Restorer().Replace(p.Patch)
 	}
+	if spec.PostBuild == nil {
+		return []deployment{out}
+	}
+	out.Substitutes = true
 	for name, value := range spec.PostBuild.Substitute {
 		text, isText := value.(string)
 		if !isText {
@@ -117,9 +126,7 @@ func (f *Files) fluxDeployment(document Document) []deployment {
 		out.Variables[name] = text
 	}
 	for _, from := range spec.PostBuild.SubstituteFrom {
-		if from.Kind == "ConfigMap" { // the values of a Secret must not reach the output
-			out.Settings = append(out.Settings, from.Name)
-		}
+		out.Sources = append(out.Sources, sourceRef{from.Kind, document.Key.Namespace, from.Name})
 	}
 	return []deployment{out}
 }
@@ -134,6 +141,8 @@ type argoHelm struct {
 type argoSource struct {
 	Path      string
 	Helm      argoHelm
+	Directory argoDirectory
+	Plugin    *struct{}
 	Kustomize struct {
 		Namespace, NamePrefix, NameSuffix string
 		Components                        []string
@@ -170,6 +179,10 @@ func (f *Files) argoDeployments(document Document) (all []deployment) {
 		if path.Clean("./"+source.Path) != "." { // the path "." usually means the root of another repository, which is not in the input
 			out.Folder = f.folderOf(document.file, source.Path)
 		}
+		if out.Folder != "" && source.Plugin == nil && f.isPlainFolder(out.Folder) {
+			out.Directory = &source.Directory
+			out.Failure = cmp.Or(out.Failure, source.Directory.check(document.Origin))
+		}
 		all = append(all, out)
 	}
 	return all
@@ -196,7 +209,7 @@ func (f *Files) buildAll() []*build {
 	previousState := ""
 	for range maxRounds {
 		deployments := f.findDeployments(builds)
-		currentState := report.CompactJSON([]any{deployments, f.configMapVariables})
+		currentState := report.CompactJSON([]any{deployments, f.variableSources})
 		if currentState == previousState {
 			return builds
 		}
@@ -205,21 +218,20 @@ func (f *Files) buildAll() []*build {
 		for _, d := range deployments {
 			builds = append(builds, buildCached(d))
 		}
-		builds = append(builds, f.buildUnreferenced(candidateFolders, filesOf(builds), buildCached)...)
+		builds = append(builds, f.buildUnreferenced(candidateFolders, builds, buildCached)...)
 	}
 	f.record(report.Finding{Level: report.NotServed, Subject: "the input", Unexamined: true,
 		Message: "its Flux Kustomizations or Argo CD Applications keep changing each other; read the cluster instead"})
 	return builds
 }
 
-// buildUnreferenced builds the kustomizations that no other build reaches. managedFiles are the files that Flux or Argo CD deploys. Their
-// objects are left out of the result, so that they appear only in their deployed form.
-func (f *Files) buildUnreferenced(
-	candidateFolders []string, managedFiles map[string]bool, buildOne func(deployment) *build,
-) (builds []*build) {
+// buildUnreferenced builds the kustomizations that no other build reaches. managed are the builds of Flux and Argo CD. The objects
+// of their files are left out of the result, so that they appear only in their deployed form.
+func (f *Files) buildUnreferenced(candidateFolders []string, managed []*build, buildOne func(deployment) *build) (builds []*build) {
+	managedFiles := filesOf(managed)
 	reachedFiles := maps.Clone(managedFiles)
 	for _, folder := range candidateFolders {
-		if !reachedFiles[f.kustomizationIn(folder)] {
+		if !reachedFiles[f.kustomizationIn(folder)] && (f.ReadUnlisted || !isOmittedByArgo(folder, managed)) {
 			b := buildOne(deployment{By: byHand, Folder: folder}).withoutFiles(managedFiles)
 			maps.Copy(reachedFiles, b.files)
 			builds = append(builds, b)
@@ -254,8 +266,8 @@ func (f *Files) kustomizationFolders() []string {
 			Kind                         string
 			Resources, Bases, Components []string
 		}
-		expanded := f.substitute(content, nil)
-		if yaml.Unmarshal(expanded, &k) != nil {
+		expanded := f.substitute(content)
+		if manifests.CheckAliases(expanded) != nil || yaml.Unmarshal(expanded, &k) != nil {
 			// The build will report the invalid file. Guess which folders the file references. Otherwise those folders would count as unreferenced,
 			// and would be built on their own, without this overlay.
 			k.Bases = f.guessBases(folder, content)
@@ -272,7 +284,11 @@ func (f *Files) kustomizationFolders() []string {
 }
 
 func (f *Files) deploymentDocuments(builds []*build) []Document {
-	kinds := []string{"Kustomization", "Application", "ConfigMap"}
+	kinds := []string{"Kustomization", "Application"}
+	if f.usesFlux {
+		kinds = append(kinds, "ConfigMap", "Secret")
+	}
+	f.encryptedData = nil
 	var documents []Document
 	for _, b := range builds {
 		for _, o := range b.objects {
@@ -282,23 +298,23 @@ func (f *Files) deploymentDocuments(builds []*build) []Document {
 			}
 		}
 	}
-	// A text search avoids parsing the files that cannot contain any of the three kinds.
+	// A text search avoids parsing the files that cannot contain any of these kinds.
 	deployed := filesOf(builds)
 	for _, file := range f.addedFiles {
 		mentions := func(word string) bool { return bytes.Contains(f.content[file], []byte(word)) }
 		if deployed[file] {
 			continue
 		}
-		mayHoldVariables := f.usesFlux && mentions("ConfigMap")
+		mayHoldVariables := f.usesFlux && (mentions("ConfigMap") || mentions("Secret"))
 		if mentions(fluxGroup) || mentions("argoproj.io") || mayHoldVariables {
 			documents = append(documents, f.looseDocuments(file, &findingCollector{})...)
 		}
 	}
-	return documents
+	return append(documents, f.encryptedData...)
 }
 
 // findDeployments returns the deployments of the Flux Kustomizations and Argo CD Applications that appear in the results of the builds, or
-// in files that no build uses. It also updates f.configMapVariables.
+// in files that no build uses. It also updates f.variableSources.
 func (f *Files) findDeployments(builds []*build) (all []deployment) {
 	documents := f.deploymentDocuments(builds)
 	unique := map[string]deployment{}
@@ -318,11 +334,13 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 		all = append(all, unique[key])
 	}
 	for i, d := range all {
-		if d.Folder != "" && f.kustomizationIn(d.Folder) == "" {
+		if d.Directory != nil {
+			all[i].Resources = f.argoResources(d.Folder, *d.Directory)
+		} else if d.Folder != "" && f.kustomizationIn(d.Folder) == "" {
 			all[i].Resources = f.resourcesIn(d.Folder, all)
 		}
 	}
-	f.readVariables(documents, all)
+	f.variableSources = readVariableSources(documents, all)
 	return all
 }
 
@@ -330,9 +348,7 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 // a kustomization. It skips subfolders that have a deployment of their own.
 func (f *Files) resourcesIn(folder string, deployments []deployment) []string {
 	files, folders := f.listFolder(folder)
-	resources := slices.DeleteFunc(files, func(file string) bool {
-		return !slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(file)) || isKustomization(file)
-	})
+	resources := onlyManifests(files)
 	for _, sub := range folders {
 		switch {
 		case slices.ContainsFunc(deployments, func(d deployment) bool { return d.Folder == sub }):
@@ -346,26 +362,8 @@ func (f *Files) resourcesIn(folder string, deployments []deployment) []string {
 	return resources
 }
 
-// readVariables reads the variables from the ConfigMaps that Flux references. A variable with conflicting values stays undefined.
-func (f *Files) readVariables(documents []Document, deployments []deployment) {
-	known := map[string]string{}
-	conflicting := map[string]bool{}
-	for _, document := range documents {
-		referenced := func(candidate deployment) bool { return slices.Contains(candidate.Settings, document.Key.Name) }
-		if document.Kind != "ConfigMap" || !slices.ContainsFunc(deployments, referenced) {
-			continue
-		}
-		var configMap struct{ Data map[string]string }
-		if err := json.Unmarshal(document.JSON, &configMap); err != nil {
-			continue
-		}
-		for name, value := range configMap.Data {
-			if first, seen := known[name]; seen && first != value {
-				conflicting[name] = true
-			}
-			known[name] = value
-		}
-	}
-	maps.DeleteFunc(known, func(name, _ string) bool { return conflicting[name] })
-	f.configMapVariables = known
+func onlyManifests(files []string) []string {
+	return slices.DeleteFunc(files, func(file string) bool {
+		return !slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(file)) || isKustomization(file)
+	})
 }

@@ -101,9 +101,7 @@ func (f *Files) parseFile(
 		documentEnd, nextStart := separator[0], separator[1]
 		text := content[documentStart:documentEnd]
 		origin := fmt.Sprintf("%s:%d", name, linesBefore+1)
-		// Pad the document with newlines, so that errors have the file's line numbers.
-		padded := append(bytes.Repeat([]byte("\n"), linesBefore), text...)
-		parsed, fault := manifests.Split(name, padded)
+		parsed, fault := manifests.SplitPart(name, text, linesBefore)
 		// "{{" may also occur in a valid manifest, such as in an alerting rule. So a document counts as a template only if it also has a syntax
 		// error, or another sign of a template.
 		isHelmTemplate := bytes.Contains(text, []byte("{{")) && (fault != nil || suggestsHelmTemplate(parsed, name, fileRole))

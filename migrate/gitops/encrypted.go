@@ -23,6 +23,7 @@ func (f *Files) withoutEncryptedData(all []Document) (kept []Document) {
 		if d.IsEncrypted() {
 			if holdsOnlyData(d.Raw) {
 				f.encryptedNames[d.Key.Name] = true
+				f.encryptedData = append(f.encryptedData, d)
 				continue
 			}
 			d.UnreliableReason = "SOPS has encrypted some of its values; pass the output of 'sops decrypt', or read the cluster"

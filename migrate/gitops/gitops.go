@@ -37,6 +37,8 @@ type Files struct {
 	// substitutes a placeholder. With this option the text stays unchanged, because it may be a variable of a shell or of nginx. The option
 	// has no effect if the input uses Flux.
 	KeepVariables bool
+	// AssumeDefaults applies the default of ${NAME:=DEFAULT} even if something outside the input may set the variable.
+	AssumeDefaults bool
 	// ReportAllSyntaxErrors also reports invalid YAML in documents that do not look like a route or a policy.
 	ReportAllSyntaxErrors bool
 	// ReadUnlisted also reads the routes in files that the kustomization of their folder does not list.
@@ -45,11 +47,15 @@ type Files struct {
 	WithCluster bool
 	// RemoteObjects, if set, returns stand-ins for the objects of a well-known remote resource.
 	RemoteObjects func(url string) []framework.Map
+	// Silence, if set, is called before Kustomize runs, and its result afterwards. Kustomize has no option to turn its warnings off, and
+	// prints them without a file name.
+	Silence func() (restore func())
 
 	content      map[string][]byte // every file that was added, or read from the Repository, by its absolute path
 	undecoded    map[string][]byte // the same files as they are on disk
 	addedFiles   []string          // the absolute paths of the files that were passed to Add, in order
 	displayNames map[string]string // the name that the user wrote for each added file, by its absolute path
+	unreadable   findingCollector  // about the files that were passed to AddUnreadable
 
 	input     *framework.Input // the input of the migration, to which Read adds the objects
 	documents []Document
@@ -60,15 +66,21 @@ type Files struct {
 	// referenced holds the files that serve as patches, as data or as the values of a release.
 	referenced     map[string]bool
 	encryptedNames map[string]bool // of Secrets and ConfigMaps
+	// encryptedData holds the encrypted Secrets and ConfigMaps, whose keys are still readable.
+	encryptedData []Document
 	// sources has the document from which each object of the input was made.
 	sources map[*framework.Object]Document
 
-	configMapVariables map[string]string // the values from the ConfigMaps that Flux references
-	placeholders       map[string]string // by the text between the braces
-	nextPlaceholder    int
-	variablesInOutput  map[string]bool // the variables whose placeholders occur in routes or policies
+	variableSources   map[string]variableSource // by sourceRef.String
+	placeholders      map[string]string         // by the text between the braces
+	nextPlaceholder   int
+	variablesInOutput map[string]bool   // the variables whose placeholders occur in routes or policies
+	unappliedDefaults map[string]string // the variable of each key of placeholders that stands for an expression with a default
+	// uncertain lists the variables that matter to the migration, and whose values the input does not settle.
+	uncertain          struct{ withDefault, overridable []string }
 	usesFlux           bool
 	hasFluxReleases    bool
+	hasApplicationSets bool
 }
 
 // Document is one object as it would be deployed. Its Key has the final namespace.
@@ -91,6 +103,8 @@ type Document struct {
 	deployedFolder string
 	// generator is the name of a generated ConfigMap before Kustomize has added a hash.
 	generator string
+	// overridable has the variables that were filled in with an overridableValue.
+	overridable map[string]bool
 }
 
 func (f *Files) Add(name string, content []byte) {
@@ -107,6 +121,11 @@ func (f *Files) Add(name string, content []byte) {
 	}
 }
 
+// AddUnreadable records a file that may hold manifests, but was not read for the given reason.
+func (f *Files) AddUnreadable(name, reason string) {
+	f.unreadable.add(report.Different, name, "this file is skipped, because %s", reason)
+}
+
 // Read builds the kustomizations among the files, and adds the objects that would be deployed to in.
 //
 // A variable without a known value, such as ${DOMAIN}, is replaced by a placeholder. Apply the returned Replacer to the output of the
@@ -116,14 +135,19 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	f.documents, f.releases, f.nextPlaceholder = nil, nil, 0
 	f.referenced, f.encryptedNames = map[string]bool{}, map[string]bool{}
 	collector := &findingCollector{}
+	collector.merge(f.unreadable)
 	for _, folder := range f.SkippedFolders {
 		collector.add(report.Different, folder, "this folder is hidden or a symbolic link, so it is not searched; "+
 			"if it has overlays of the input, name it, too")
 	}
 	f.variablesInOutput = map[string]bool{}
-	f.placeholders = map[string]string{}
+	f.placeholders, f.unappliedDefaults = map[string]string{}, map[string]string{}
+	f.variableSources, f.uncertain.withDefault, f.uncertain.overridable = nil, nil, nil
 	f.sources = map[*framework.Object]Document{}
 	f.usesFlux, f.hasFluxReleases = f.Mentions(fluxGroup), f.Mentions("helm.toolkit.fluxcd.io")
+	f.hasApplicationSets = slices.ContainsFunc(f.addedFiles, func(file string) bool {
+		return bytes.Contains(f.content[file], []byte("ApplicationSet")) && slices.Contains(kindsIn(f.content[file]), "ApplicationSet")
+	})
 
 	f.builds = f.buildAll()
 	deployed := filesOf(f.builds)
@@ -175,13 +199,23 @@ func (f *Files) readLooseFile(file string, collector *findingCollector) {
 	// is not deployed, so it is left out. Standard input belongs to no folder, and is always read.
 	wasAdded := func(name string) bool { return f.displayNames[name] != "" }
 	folderHasKustomization := slices.ContainsFunc(kustomizationCandidates(path.Dir(file)), wasAdded)
-	if !folderHasKustomization || f.displayNames[file] == "stdin" {
+	isOmitted := isOmittedByArgo(file, f.builds)
+	if !folderHasKustomization && !isOmitted || f.displayNames[file] == "stdin" {
 		f.documents = append(f.documents, f.looseDocuments(file, collector)...)
-	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) {
+		return
+	}
+	if !slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) {
+		return
+	}
+	switch {
+	case !isOmitted:
 		collector.add(report.Alike, f.displayName(file), "the kustomization of its folder does not list it, so it is left out")
-		if f.ReadUnlisted {
-			f.readUnlistedFile(file, collector)
-		}
+	case f.hasApplicationSets:
+		collector.add(report.Different, f.displayName(file), "no Application deploys it, so it is left out; "+
+			"if an ApplicationSet does, name only its folder, or read the cluster")
+	}
+	if f.ReadUnlisted {
+		f.readUnlistedFile(file, collector)
 	}
 }
 
@@ -200,11 +234,12 @@ func (f *Files) readUnlistedFile(file string, collector *findingCollector) {
 }
 
 func (f *Files) looseDocuments(file string, collector *findingCollector) (all []Document) {
-	content := f.substitute(f.content[file], nil)
-	objects, _ := f.parseFile(file, content, foundInFolder, collector)
+	variables := f.substitutionFor(&deployment{})
+	objects, _ := f.parseFile(file, variables.apply(f.content[file]), foundInFolder, collector)
 	for _, raw := range objects {
 		raw.Key.Namespace = cmp.Or(raw.Key.Namespace, f.Namespace)
-		all = append(all, Document{Raw: raw, Unit: path.Dir(file), file: file, deployedFolder: path.Dir(file)})
+		folder := path.Dir(file)
+		all = append(all, Document{Raw: raw, Unit: folder, file: file, deployedFolder: folder, overridable: variables.overridable})
 	}
 	return f.withoutEncryptedData(all)
 }
@@ -232,8 +267,11 @@ func (f *Files) addObject(d Document) {
 	}
 	// Record which variables the converted routes and policies will contain, so that the report can list them. FromAnnotation marks an object
 	// that an earlier migration has written, and such an object does not count.
-	if !o.Annotation(framework.FromAnnotation).Exists() && f.affectsRouting(o.Kind) {
-		f.recordUsedPlaceholders(string(d.JSON))
+	if !o.Annotation(framework.FromAnnotation).Exists() {
+		f.recordUncertainVariables(d)
+		if f.affectsRouting(o.Kind) {
+			f.recordUsedPlaceholders(string(d.JSON))
+		}
 	}
 	if isRelease(o.Kind) {
 		f.releases = append(f.releases, o)

@@ -150,7 +150,7 @@ func (f *Files) addLooseRelease(p framework.Product, r looseRelease) {
 		name := f.displayName(file)
 		names = append(names, name)
 		var values framework.Map
-		if content, found := f.load(file); found && yamldoc.UnmarshalValues(f.substitute(content, nil), &values) == nil {
+		if content, found := f.load(file); found && yamldoc.UnmarshalValues(f.substitute(content), &values) == nil {
 			layers[name] = values
 		}
 	}

@@ -94,7 +94,7 @@ func (s *stager) readFile(file string) ([]byte, bool) {
 	}
 	s.files[file] = true
 	if s.By != byFlux {
-		content = s.substitute(content, nil)
+		content = s.variables.apply(content)
 	}
 	return content, true
 }
@@ -121,7 +121,15 @@ func (s *stager) readRequiredFile(staged *stagedFolder, name string) []byte {
 	if !found {
 		s.giveUp(staged.kustomizationPath, "%s", whyMissing(name))
 	}
+	s.checkAliases(staged, name, content)
 	return content
+}
+
+// checkAliases must see all YAML that Kustomize parses itself, because it expands aliases without a limit.
+func (s *stager) checkAliases(staged *stagedFolder, what string, content []byte) {
+	if err := manifests.CheckAliases(content); err != nil {
+		s.fail(staged.kustomizationPath, "%s: %v", what, err)
+	}
 }
 
 func whyMissing(name string) string {
@@ -182,12 +190,17 @@ func (s *stager) readKustomization(staged *stagedFolder) (*types.Kustomization, 
 	}
 	content, _ := s.readFile(staged.kustomizationPath) // kustomizationIn has loaded it
 	k := &types.Kustomization{}
-	if err := k.Unmarshal(content); err != nil {
+	err := manifests.CheckAliases(content)
+	mayBeParsed := err == nil
+	if mayBeParsed {
+		err = k.Unmarshal(content)
+	}
+	if err != nil {
 		s.fail(staged.kustomizationPath, "%s", withoutContent(err.Error())) // Kustomize's full error may quote a Secret.
 		// The build has failed, but its resources are still needed, because they must fail closed. Parse again and ignore unknown fields. If
 		// that fails too, guess the resources.
 		k = &types.Kustomization{}
-		if err := yaml.Unmarshal(content, k); err != nil {
+		if !mayBeParsed || yaml.Unmarshal(content, k) != nil {
 			inFolder := s.resourcesIn(staged.sourceDir, nil)
 			resources := slices.Concat(inFolder, s.guessBases(staged.sourceDir, content))
 			slices.Sort(resources)

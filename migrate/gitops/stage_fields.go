@@ -75,10 +75,13 @@ func keyAndFile(source string) (key, file string) {
 	return path.Base(source), source
 }
 
+const inlineText = "an inline patch"
+
 func (s *stager) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 	var keptPatches []types.Patch
 	for _, p := range k.Patches {
 		text := []byte(p.Patch)
+		s.checkAliases(staged, inlineText, text)
 		if p.Path != "" {
 			text = s.readRequiredFile(staged, p.Path)
 			p.Path = s.write(staged, text)
@@ -100,6 +103,7 @@ func (s *stager) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 	k.PatchesStrategicMerge = keptMerges //nolint:staticcheck // as above
 
 	for i, p := range k.PatchesJson6902 { //nolint:staticcheck // repositories still use the deprecated field
+		s.checkAliases(staged, inlineText, []byte(p.Patch))
 		if p.Path != "" {
 			k.PatchesJson6902[i].Path = s.copyFile(staged, p.Path) //nolint:staticcheck // as above
 		}
@@ -113,6 +117,7 @@ func (s *stager) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 
 func (s *stager) readInlineOrFile(staged *stagedFolder, entry string) []byte {
 	if isInline(entry) {
+		s.checkAliases(staged, inlineText, []byte(entry))
 		return []byte(entry)
 	}
 	return s.readRequiredFile(staged, entry)
@@ -211,6 +216,9 @@ func (s *stager) copyPluginEntry(staged *stagedFolder, entry string) (name, refu
 func (s *stager) copyPluginFiles(staged *stagedFolder, config framework.Map) {
 	for _, key := range sortedKeys(config) {
 		keyIs := func(name string) bool { return strings.EqualFold(key, name) }
+		if patch, isText := config[key].(string); isText {
+			s.checkAliases(staged, inlineText, []byte(patch))
+		}
 		namesOneFile := keyIs("path") || keyIs("env")
 		isSet := config[key] != nil && config[key] != ""
 		if namesOneFile && isSet {

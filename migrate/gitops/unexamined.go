@@ -86,7 +86,7 @@ func (f *Files) findOperatorRoutes() (objects []string) {
 			continue
 		}
 		var o struct{ Spec any }
-		if json.Unmarshal(d.JSON, &o) == nil && bytes.Contains(d.JSON, []byte(`"ingress":`)) && asksForRoutes(o.Spec) {
+		if json.Unmarshal(d.JSON, &o) == nil && asksForRoutes(o.Spec) {
 			objects = append(objects, fmt.Sprintf("%s %s  %s", d.Kind, d.Key, d.Origin))
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"hash/crc32"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -19,8 +20,13 @@ import (
 
 var (
 	// Expressions are evaluated one by one, because one with an unknown variable must survive into the output.
-	// The groups are the name, the operator of a default, the default, and any other operation, such as "/./-".
-	variablePattern = lazyregexp.New(`\$?\$\{#?(\w+)(?:(:?[=-])((?:[^{}]|\{[^{}]*\})*)|([:/#%^,](?:[^{}\n]|\{\w*\})*))?\}`)
+	// The groups are the name, the operator of a default, the default, and any other operation, such as "/./-". "$$" is an escape.
+	variablePattern = lazyregexp.New(`\$\$|\$\{#?(\w+)(?:(:?[=-])((?:[^{}]|\{[^{}]*\})*)|([:/#%^,](?:[^{}\n]|\{\w*\})*))?\}`)
+
+	// needsQuoting matches what cannot be put back in place of a placeholder, within both JSON strings and unquoted YAML.
+	needsQuoting = lazyregexp.New(`["'\\\t\n]|: | #`)
+	// oldGatewayName matches the usual names of the workloads, releases and ConfigMaps that configure the old gateway.
+	oldGatewayName = lazyregexp.New(`(?i)traefik|nginx|kong|contour|envoy`)
 
 	// These patterns guess the type of a variable from its name.
 	addressName = lazyregexp.New(`(?i)(^|_)(IPS?|IPV4|VIP|ADDR|ADDRESS)(_|$)`)
@@ -74,66 +80,106 @@ func formatPlaceholder(name string, n int) string {
 	return fmt.Sprintf("xvar%04dx", n)
 }
 
-func (f *Files) substitute(content []byte, deploymentValues map[string]string) []byte {
+// substitution fills in the variables of one deployment.
+type substitution struct {
+	*Files
+	deployment *deployment
+	// overridable collects the variables that were filled in with an overridableValue.
+	overridable map[string]bool
+}
+
+func (f *Files) substitutionFor(d *deployment) substitution {
+	return substitution{f, d, map[string]bool{}}
+}
+
+// substitute fills in the variables of a file whose deployment is unknown.
+func (f *Files) substitute(content []byte) []byte {
+	return f.substitutionFor(&deployment{}).apply(content)
+}
+
+func (s substitution) apply(content []byte) []byte {
 	return variablePattern.ReplaceAllFunc(content, func(match []byte) []byte {
-		parts := variablePattern.FindSubmatch(match)
-		name := string(parts[1])
-		hasDefault := len(parts[2]) > 0
-		defaultValue := parts[3]
-		if bytes.HasPrefix(match, []byte("$$")) { // an escaped variable, which only Flux unescapes
-			if f.usesFlux {
+		if string(match) == "$$" {
+			if s.deployment.Substitutes || s.usesFlux && s.deployment.By == byHand {
 				return match[1:]
 			}
 			return match
 		}
+		parts := variablePattern.FindSubmatch(match)
+		name := string(parts[1])
+		hasDefault := len(parts[2]) > 0
+		defaultValue := parts[3]
 		if len(parts[4]) > 0 || bytes.HasPrefix(match, []byte("${#")) {
-			return []byte(f.evaluate(string(match), name, deploymentValues))
+			return []byte(s.evaluate(string(match), name))
 		}
-		if value, known := f.valueOf(name, deploymentValues); known {
+		value, state := s.valueOf(name)
+		if state == knownValue {
 			if value == "" {
-				return f.substitute(defaultValue, deploymentValues)
+				return s.apply(defaultValue)
 			}
 			return []byte(value)
 		}
 		// Call placeholderFor even if there is a default: an empty result means that the text is no variable, and must stay as it is.
-		switch placeholder := f.placeholderFor(name); {
+		switch placeholder := s.placeholderFor(name); {
 		case placeholder == "":
 			return match
-		case hasDefault:
-			return f.substitute(defaultValue, deploymentValues)
-		default:
+		case !hasDefault:
 			return []byte(placeholder)
+		case state == unset || s.AssumeDefaults:
+			return s.apply(defaultValue)
 		}
+		return []byte(s.placeholderWithDefault(string(match), name, string(defaultValue)))
 	})
 }
 
-func (f *Files) valueOf(name string, deploymentValues map[string]string) (string, bool) {
-	for _, values := range []map[string]string{f.Variables, deploymentValues, f.configMapVariables} {
-		if value, known := values[name]; known {
-			return strings.ReplaceAll(value, "\n", " "), true
-		}
+// valueOf records an overridableValue, and returns it as a knownValue.
+func (s substitution) valueOf(name string) (string, certainty) {
+	value, state := s.lookUp(name, s.deployment)
+	if state == overridableValue {
+		s.overridable[name] = true
+		state = knownValue
 	}
-	return "", false
+	return value, state
+}
+
+// placeholderWithDefault returns a placeholder that the output turns back into the whole expression, such as ${CIDR:=10.0.0.0/8}.
+func (f *Files) placeholderWithDefault(expression, name, defaultValue string) string {
+	// nextPlaceholder must not advance, because its numbers are part of the IDs that users keep for --accept.
+	const firstNumber = 5000
+	inner := expression[len("${") : len(expression)-len("}")]
+	if needsQuoting.MatchString(inner) {
+		inner = name
+	} else if f.placeholders[inner] == "" {
+		typeName := name
+		if _, err := netip.ParsePrefix(defaultValue); err == nil {
+			typeName = "CIDR"
+		} else if _, err := netip.ParseAddr(defaultValue); err == nil {
+			typeName = "IP"
+		}
+		f.placeholders[inner] = formatPlaceholder(typeName, firstNumber+len(f.unappliedDefaults))
+	}
+	f.unappliedDefaults[inner] = name
+	return f.placeholders[inner]
 }
 
 // evaluate computes an expression such as ${DOMAIN/./-}. If a value is unknown, the whole expression gets a placeholder.
-func (f *Files) evaluate(expression, name string, deploymentValues map[string]string) string {
+func (s substitution) evaluate(expression, name string) string {
 	allKnown := true
 	result, err := envsubst.Eval(expression, func(name string) (string, bool) {
-		value, known := f.valueOf(name, deploymentValues)
-		allKnown = allKnown && known && f.Restorer().Replace(value) == value
+		value, state := s.valueOf(name)
+		allKnown = allKnown && state == knownValue && s.Restorer().Replace(value) == value
 		return value, true
 	})
 	switch {
 	case err == nil && allKnown:
 		return result
-	case err != nil, !f.isVariable(name), strings.ContainsAny(expression, "\"\\\t"): // Placeholders are restored within JSON strings.
+	case err != nil, !s.isVariable(name), strings.ContainsAny(expression, "\"\\\t"): // Placeholders are restored within JSON strings.
 		return expression
 	}
 	inner := expression[len("${") : len(expression)-len("}")]
 	// nextPlaceholder must not advance, because its numbers are part of the IDs that users keep for --accept.
-	f.placeholders[inner] = fmt.Sprintf("xexp%08xx", crc32.ChecksumIEEE([]byte(inner)))
-	return f.placeholders[inner]
+	s.placeholders[inner] = fmt.Sprintf("xexp%08xx", crc32.ChecksumIEEE([]byte(inner)))
+	return s.placeholders[inner]
 }
 
 func (f *Files) recordUsedPlaceholders(text string) {
@@ -142,6 +188,20 @@ func (f *Files) recordUsedPlaceholders(text string) {
 			f.variablesInOutput[name] = true
 		}
 	}
+}
+
+// recordUncertainVariables skips the settings of applications, because they do not affect the conversion.
+func (f *Files) recordUncertainVariables(d Document) {
+	isLoadBalancer := d.Kind == "Service" && bytes.Contains(d.JSON, []byte(`"LoadBalancer"`))
+	if !f.affectsRouting(d.Kind) && !isLoadBalancer && !oldGatewayName.MatchString(d.Key.String()) {
+		return
+	}
+	for inner, name := range f.unappliedDefaults {
+		if bytes.Contains(d.JSON, []byte(f.placeholders[inner])) {
+			f.uncertain.withDefault = append(f.uncertain.withDefault, name)
+		}
+	}
+	f.uncertain.overridable = append(f.uncertain.overridable, sortedKeys(d.overridable)...)
 }
 
 // Restorer returns a replacer that turns each placeholder back into its ${NAME}.
@@ -158,6 +218,19 @@ func (f *Files) reportVariablesAndRestore() *strings.Replacer {
 		f.addFinding(report.Alike,
 			"variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",
 			strings.Join(sortedKeys(f.variablesInOutput), ", "))
+	}
+	for _, uncertain := range []struct {
+		names  []string
+		format string
+	}{
+		{f.uncertain.withDefault, "something outside the input, such as a Secret, may set %s, so no default is applied; " +
+			"give the real values with --var NAME=VALUE, or read the cluster"},
+		{f.uncertain.overridable, "a Secret or ConfigMap outside the input may override the values of %s; " +
+			"give the real values with --var NAME=VALUE, or read the cluster"},
+	} {
+		if slices.Sort(uncertain.names); len(uncertain.names) > 0 {
+			f.addFinding(report.Different, "variables", uncertain.format, strings.Join(slices.Compact(uncertain.names), ", "))
+		}
 	}
 	return f.Restorer()
 }

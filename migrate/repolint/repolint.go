@@ -49,7 +49,7 @@ func Run(ctx context.Context, repository *gitops.Files, files []lint.File, optio
 			l.named[l.absolute(f.Name)] = true
 		}
 	}
-	repository.ReadUnlisted = true
+	repository.ReadUnlisted, repository.AssumeDefaults = true, true
 	input := framework.NewInput(nil)
 	l.restore = repository.Read(input)
 	reports := []lint.Report{l.reportReading(input.Findings)}

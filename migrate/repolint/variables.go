@@ -32,13 +32,15 @@ func (l *linter) hasVariable(text string) bool { return l.restore.Replace(text) 
 
 // excuseVariables turns an error into a warning if its field holds a made-up value, because the real one may be valid.
 func (l *linter) excuseVariables(findings []lint.Finding, documents []gitops.Document) {
+	manifestOf := map[[3]string][]byte{}
+	for _, d := range slices.Backward(documents) { // The first of two definitions counts.
+		manifestOf[[3]string{d.Kind, d.Key.Namespace, d.Key.Name}] = d.JSON
+	}
 	for i, f := range findings {
-		at := slices.IndexFunc(documents, func(d gitops.Document) bool {
-			return d.Kind == f.Kind && d.Key.Namespace == f.Namespace && d.Key.Name == f.Name
-		})
+		text := manifestOf[[3]string{f.Kind, f.Namespace, f.Name}]
 		var manifest framework.Map
 		// Two objects with the same variable conflict whatever its value is.
-		if f.Severity != lint.Error || strings.Contains(f.Reason, "Conflict") || at < 0 || json.Unmarshal(documents[at].JSON, &manifest) != nil {
+		if f.Severity != lint.Error || strings.Contains(f.Reason, "Conflict") || json.Unmarshal(text, &manifest) != nil {
 			continue
 		}
 		if l.blamesVariable(f, framework.NewObject("", manifest, "").Field) {

@@ -327,12 +327,21 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 		if listener.Protocol == gatewayv1.TLSProtocolType && !listener.Passthrough {
 			tlsFields = t.configureListenerTLS(&listener, e, claim.Host.Name, e.streamRouters)
 		}
+		if listener.Protocol == gatewayv1.TLSProtocolType && slices.ContainsFunc(r.service.backends, isPostgres) {
+			r.from.Differs("PostgreSQL's clients negotiate before they start TLS, which headgate does not understand; " +
+				"use a TCPRoute on a port of its own, or clients with sslnegotiation=direct")
+		}
 		route := t.routeFor(r.source, kind, claim.Host.Name, listener, tlsFields)
 		route.Installation = e.frameworkRecord
 		route.Rules = append(route.Rules, &framework.Rule{
 			HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: r.service.backends}, From: []framework.Field{r.from},
 		})
 	}
+}
+
+func isPostgres(backend gatewayv1.HTTPBackendRef) bool {
+	const postgresPort = 5432
+	return backend.Port != nil && *backend.Port == postgresPort
 }
 
 // If one of the input fields in dependsOn fails closed, a new route does too.
