@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"headgate/internal/lazyregexp"
+	"headgate/ops/manifestfiles"
 )
 
 var (
@@ -26,7 +27,7 @@ func PossibleRoutes(paths, reportedFolders []string) (files []string) {
 			case entry.IsDir() && (entry.Name() == ".git" || slices.Contains(reportedFolders, path)):
 				return fs.SkipDir
 			case entry.Type().IsRegular() && unsearchedFile.MatchString(name):
-				if content, _ := os.ReadFile(path); routeText.Match(content) {
+				if content, _ := manifestfiles.ReadFound(path); routeText.Match(content) {
 					files = append(files, path)
 				}
 			}

@@ -122,10 +122,7 @@ func (r *Repository) ReadFile(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if info, err := os.Stat(resolved); err != nil || !info.Mode().IsRegular() { // reading a pipe would block
-		return nil, fs.ErrInvalid
-	}
-	return os.ReadFile(resolved)
+	return manifestfiles.ReadFound(resolved)
 }
 
 func (r *Repository) ReadDir(path string) ([]fs.DirEntry, error) {

@@ -21,13 +21,14 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/routecheck"
 	"headgate/gateway/snapshot"
+	"headgate/ops/manifestfiles"
 	"headgate/sync/assemble/routing"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/pluginfolder"
 )
 
 // Stdin is the File.Name of standard input.
-const Stdin = "stdin"
+const Stdin = manifestfiles.Stdin
 
 // File is a manifest file to check.
 type File struct {
@@ -202,6 +203,7 @@ func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 func (r *Report) addFindings(files []File, problems []problem.Problem) {
 	fileIndex := map[string]int{}
 	fieldLinesByFile := map[string]manifests.Lines{} // finds the line of a field; filled on first use
+	templatesByFile := map[string][]string{}
 	// Iterate backwards, so that the first of two files with the same name wins.
 	for i, f := range slices.Backward(files) {
 		fileIndex[f.Name] = i
@@ -216,10 +218,12 @@ func (r *Report) addFindings(files []File, problems []problem.Problem) {
 		objectLine, _ := strconv.Atoi(lineText) // the parser always writes a valid number
 		if _, indexed := fieldLinesByFile[file.Name]; !indexed {
 			fieldLinesByFile[file.Name] = manifests.LinesOf(file.Name, file.Content)
+			templatesByFile[file.Name] = templatesByLine(file.Content)
 		}
+		templates := templatesByFile[file.Name]
 		fieldLine := fieldLinesByFile[file.Name].Of(objectLine, p.Field)
 		f := Finding{
-			File: file.Name, Line: fieldLine, Template: templateAt(file.Content, objectLine), Severity: Error,
+			File: file.Name, Line: fieldLine, Template: templates[min(objectLine, len(templates)-1)], Severity: Error,
 			Field: p.Field, Reason: string(p.Reason), Message: p.Message, Missing: p.Missing,
 		}
 		if p.Object.Name != "" {
@@ -238,20 +242,18 @@ func (r *Report) addFindings(files []File, problems []problem.Problem) {
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return cmp.Or(fileIndex[a.File]-fileIndex[b.File], a.Line-b.Line) })
 }
 
-// `helm template` starts each YAML document with a comment such as "# Source: chart/templates/ingress.yaml".
-func templateAt(content []byte, line int) string {
-	var template []byte
-	lineNumber := 0
+// templatesByLine returns the Helm template of each line, with lines counted from 1. `helm template` starts each YAML document with a
+// comment such as "# Source: chart/templates/ingress.yaml".
+func templatesByLine(content []byte) []string {
+	templates := []string{""}
+	template := ""
 	for text := range bytes.Lines(content) {
-		lineNumber++
-		if lineNumber > line {
-			break
-		}
 		if name, found := bytes.CutPrefix(text, []byte("# Source: ")); found {
-			template = name
+			template = string(bytes.TrimSpace(name))
 		} else if bytes.HasPrefix(text, []byte("---")) {
-			template = nil
+			template = ""
 		}
+		templates = append(templates, template)
 	}
-	return string(bytes.TrimSpace(template))
+	return templates
 }

@@ -12,42 +12,27 @@ import (
 )
 
 // ReadFiles reads the manifests that the arguments of `headgate lint` name: files, folders, or "-" for standard input, which is the
-// default. A file that is named twice is read once. Empty input is an error, so that `helm template | headgate lint` fails if helm
-// fails. The files in servedFolders never count as Found, because the daemon reads each of them as a manifest.
-func ReadFiles(stdin io.Reader, args, servedFolders []string) ([]File, error) {
+// default. It returns a note for each file that it has skipped. Empty input is an error, so that `helm template | headgate lint` fails if
+// helm fails. The files in servedFolders never count as Found, because the daemon reads each of them as a manifest.
+func ReadFiles(stdin io.Reader, args, servedFolders []string) (files []File, notes []string, err error) {
 	if len(args) == 0 {
 		args = []string{"-"}
 	}
-	var files []File
-	seen := map[string]bool{}
-	for _, arg := range args {
-		names, _, err := manifestfiles.List(arg)
-		if err != nil {
-			return nil, err
-		}
-		for _, name := range names {
-			if seen[name] {
-				continue
-			}
-			seen[name] = true
-			isNamed := slices.ContainsFunc(args, func(arg string) bool { return filepath.Clean(arg) == name })
-			f := File{Name: name, Found: !isNamed && !isAmong(arg, servedFolders) && !isAmong(filepath.Dir(name), servedFolders)}
-			if name == "-" {
-				f.Name = Stdin
-				f.Content, err = io.ReadAll(stdin)
-			} else {
-				f.Content, err = os.ReadFile(name)
-			}
-			if err != nil {
-				return nil, err
-			}
-			files = append(files, f)
-		}
+	input, err := manifestfiles.Read(stdin, args)
+	if err != nil {
+		return nil, nil, err
 	}
-	if !slices.ContainsFunc(files, func(f File) bool { return len(bytes.TrimSpace(f.Content)) > 0 }) {
-		return nil, errors.New("the input is empty: name files or folders of manifests, or pipe them in")
+	for _, f := range input.Files {
+		found := f.FoundIn != "" && !isAmong(f.FoundIn, servedFolders) && !isAmong(filepath.Dir(f.Name), servedFolders)
+		files = append(files, File{Name: f.Name, Content: f.Content, Found: found})
 	}
-	return files, nil
+	for _, skipped := range input.SkippedFiles {
+		notes = append(notes, skipped.Error())
+	}
+	if len(notes) == 0 && !slices.ContainsFunc(files, func(f File) bool { return len(bytes.TrimSpace(f.Content)) > 0 }) {
+		return nil, nil, errors.New("the input is empty: name files or folders of manifests, or pipe them in")
+	}
+	return files, notes, nil
 }
 
 func isAmong(folder string, folders []string) bool {

@@ -1,4 +1,4 @@
-// Package manifestfiles finds the YAML and JSON files in the folders that a user passes to a command such as `headgate lint`.
+// Package manifestfiles reads the files and folders of YAML and JSON that a user passes to a command such as `headgate lint`.
 package manifestfiles
 
 import (
@@ -16,9 +16,9 @@ type SkippedFolder struct {
 	IsLink bool
 }
 
-// List returns the manifest files below the folder root, except hidden files, and the folders that it skipped. If root is "-"
+// list returns the manifest files below the folder root, except hidden files, and the folders that it skipped. If root is "-"
 // (standard input) or is not a folder, it is returned as the only file.
-func List(root string) (files []string, skipped []SkippedFolder, err error) {
+func list(root string) (files []string, skipped []SkippedFolder, err error) {
 	if root == "-" || !isFolder(root) { // if the file is missing, reading it reports the error
 		return []string{filepath.Clean(root)}, nil, nil
 	}

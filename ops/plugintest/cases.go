@@ -18,6 +18,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/internal/boundedfile"
 	"headgate/internal/yamldoc"
 	"headgate/sync/source/pluginfile"
 )
@@ -122,7 +123,8 @@ func Read(path string) (*Suite, error) {
 	if !isLua {
 		return nil, fmt.Errorf("%s is not a plugin: name a file that ends in .lua", path)
 	}
-	text, err := os.ReadFile(path)
+	const maxBytes = 16 << 20
+	text, err := boundedfile.Read(path, maxBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +133,7 @@ func Read(path string) (*Suite, error) {
 		return nil, parseErr
 	}
 	s := &Suite{plugin: plugin}
-	if text, err = os.ReadFile(CasesPath(path)); err != nil {
+	if text, err = boundedfile.Read(CasesPath(path), maxBytes); err != nil {
 		return nil, fmt.Errorf("%w; 'headgate plugin new' writes an example of such a file", err)
 	}
 	if text, err = yamldoc.ToJSON(text); err == nil {

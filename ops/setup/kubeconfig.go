@@ -5,12 +5,12 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net/url"
-	"os"
 	"path/filepath"
 
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/tools/clientcmd/api"
 
+	"headgate/internal/boundedfile"
 	"headgate/internal/textfile"
 	"headgate/sync/source/kubewatch"
 )
@@ -29,7 +29,8 @@ func (a ClusterAccess) Kubeconfig() ([]byte, error) {
 	if err != nil || !isValidAPIServerURL(serverURL) {
 		return nil, fmt.Errorf("--api-server %q: write the URL of the API server, such as https://10.0.0.1:6443", redactPassword(a.Server))
 	}
-	ca, err := os.ReadFile(a.CA)
+	const maxBytes = 4 << 20
+	ca, err := boundedfile.Read(a.CA, maxBytes)
 	if err != nil {
 		return nil, fmt.Errorf("--ca: %w", err)
 	}
@@ -40,7 +41,7 @@ func (a ClusterAccess) Kubeconfig() ([]byte, error) {
 	if !x509.NewCertPool().AppendCertsFromPEM(ca) {
 		return nil, fmt.Errorf("--ca: %s holds no certificate in PEM: write the file with the CA of the cluster", a.CA)
 	}
-	token, err := os.ReadFile(a.TokenFile)
+	token, err := boundedfile.Read(a.TokenFile, maxBytes)
 	if err != nil {
 		return nil, fmt.Errorf("--token-file: %w", err)
 	}

@@ -1,12 +1,14 @@
 package cli
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"os"
+	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/textfile"
 )
 
 // A line that starts with one of these prefixes gets that priority in systemd's journal, which removes the prefix (sd-daemon(3)).
@@ -30,10 +32,16 @@ func IsJournal(w io.Writer) bool {
 
 // PrintError prints the error that ends a command. In the journal, each of its lines has the priority of an error.
 func PrintError(w io.Writer, text string) {
-	for line := range bytes.Lines([]byte("headgate: " + text + "\n")) {
-		if IsJournal(w) {
-			line = append([]byte(ErrorPriority), line...)
+	for line := range strings.SplitSeq("headgate: "+text, "\n") {
+		// An error may quote a file name or an object. Tabs stay, because cobra indents its suggestions with them.
+		columns := strings.Split(line, "\t")
+		for i, column := range columns {
+			columns[i] = textfile.Printable(column, ' ')
 		}
-		_, _ = w.Write(line) // there is nowhere to report this error
+		line = strings.Join(columns, "\t")
+		if IsJournal(w) {
+			line = ErrorPriority + line
+		}
+		_, _ = io.WriteString(w, line+"\n") // there is nowhere to report this error
 	}
 }

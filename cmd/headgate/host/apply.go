@@ -6,7 +6,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -17,7 +16,9 @@ import (
 	"headgate/api/admin"
 	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
+	"headgate/internal/boundedfile"
 	"headgate/ops/apply"
+	"headgate/sync/source/manifests"
 	"headgate/sync/source/manifeststore"
 	"headgate/sync/source/pluginfile"
 )
@@ -104,9 +105,9 @@ func (f *singleFileFlag) read(stdin io.Reader) ([]byte, error) {
 	case "":
 		return nil, errors.New("nothing to apply: give -f FILE")
 	case "-":
-		return io.ReadAll(stdin)
+		return boundedfile.ReadAll("standard input", stdin, manifests.MaxFileBytes)
 	}
-	return os.ReadFile(f.String())
+	return boundedfile.Read(f.String(), manifests.MaxFileBytes)
 }
 
 func newApply() *cobra.Command {

@@ -3,7 +3,6 @@ package host
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -12,6 +11,7 @@ import (
 	"headgate/api/admin"
 	"headgate/cmd/headgate/cli"
 	"headgate/component/remotemetrics"
+	"headgate/internal/boundedfile"
 	"headgate/ops/scrapeconfig"
 )
 
@@ -103,7 +103,8 @@ func (f *scrapeFlags) validateAndReadCA() (err error) {
 		}
 	}
 	if f.caFile != "" {
-		if f.Authority, err = os.ReadFile(f.caFile); err != nil {
+		const maxBytes = 4 << 20
+		if f.Authority, err = boundedfile.Read(f.caFile, maxBytes); err != nil {
 			return fmt.Errorf("read --ca-file: %w", err)
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/migrate/clusterinput"
 	"headgate/ops/compare"
+	"headgate/ops/manifestfiles"
 	"headgate/sync/source/manifests"
 )
 
@@ -235,8 +236,15 @@ func (f *compareFlags) readObjects(cmd *cobra.Command, c config.Config, files []
 		}
 		files = c.Manifests
 	}
-	if _, err := readManifests(cmd, files, add); err != nil {
+	input, err := manifestfiles.Read(cmd.InOrStdin(), files)
+	if err != nil {
 		return nil, cli.UsageError(err)
+	}
+	for _, file := range input.Files {
+		add(file.Name, file.Content)
+	}
+	for _, skipped := range input.SkippedFiles {
+		f.plan.Note("%v", skipped)
 	}
 	return all, nil
 }

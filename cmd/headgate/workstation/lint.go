@@ -87,7 +87,7 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	if !classIsConfigured(cmd) {
 		c.TakeOverIngressNginx = true
 	}
-	files, err := lint.ReadFiles(cmd.InOrStdin(), args, c.Manifests)
+	files, notes, err := lint.ReadFiles(cmd.InOrStdin(), args, c.Manifests)
 	if err != nil {
 		return cli.UsageError(err)
 	}
@@ -99,6 +99,7 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 		Config: c, GatewayClass: f.gatewayClass, Namespace: f.namespace, Checks: f.checks,
 		WithProxy: f.machine.WithProxy,
 	}, time.Now())
+	report.Notes = append(report.Notes, notes...)
 	faults := report.Errors
 	if f.strict {
 		faults += report.Warnings

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,6 +15,7 @@ import (
 	"headgate/gateway/translate/ingress"
 	"headgate/migrate/clusterinput"
 	"headgate/migrate/ingresses"
+	"headgate/ops/manifestfiles"
 	"headgate/sync/source/manifests"
 )
 
@@ -74,12 +74,12 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 		input.Services = append(input.Services, s.Services...)
 		input.Faults = append(input.Faults, s.Faults...)
 	}
-	for _, file := range files {
-		name, content, err := readFileOrStdin(cmd, file)
+	for _, name := range files {
+		file, err := manifestfiles.ReadNamed(cmd.InOrStdin(), name)
 		if err != nil {
 			return cli.UsageError(err)
 		}
-		add(name, content)
+		add(file.Name, file.Content)
 	}
 	if len(files) == 0 {
 		if c.Kubeconfig == "" {
@@ -125,13 +125,4 @@ func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot)
 		return cli.Failed(fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(result.Closed), len(result.Lost)))
 	}
 	return nil
-}
-
-func readFileOrStdin(cmd *cobra.Command, file string) (name string, content []byte, err error) {
-	if file == "-" {
-		content, err = io.ReadAll(cmd.InOrStdin())
-		return "stdin", content, err
-	}
-	content, err = os.ReadFile(file)
-	return file, content, err
 }

@@ -8,6 +8,7 @@ import (
 
 	"headgate/cmd/headgate/cli"
 	"headgate/migrate/metallb"
+	"headgate/ops/manifestfiles"
 	"headgate/sync/source/manifests"
 )
 
@@ -35,11 +36,11 @@ Exit codes:
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name, content, err := readFileOrStdin(cmd, args[0])
+			file, err := manifestfiles.ReadNamed(cmd.InOrStdin(), args[0])
 			if err != nil {
 				return cli.UsageError(err)
 			}
-			result, err := metallb.Translate(manifests.Decode(name, content))
+			result, err := metallb.Translate(manifests.Decode(file.Name, file.Content))
 			if err != nil {
 				return cli.Failed(err)
 			}

@@ -2,6 +2,8 @@ package workstation
 
 import (
 	"fmt"
+	"io"
+	"log"
 	"os"
 	"strings"
 
@@ -12,26 +14,6 @@ import (
 	"headgate/ops/manifestfiles"
 )
 
-// readManifests returns the subfolders that it has skipped.
-func readManifests(cmd *cobra.Command, paths []string, add func(name string, content []byte)) ([]manifestfiles.SkippedFolder, error) {
-	var allSkipped []manifestfiles.SkippedFolder
-	for _, path := range paths {
-		files, skipped, err := manifestfiles.List(path)
-		if err != nil {
-			return nil, err
-		}
-		allSkipped = append(allSkipped, skipped...)
-		for _, file := range files {
-			name, content, err := readFileOrStdin(cmd, file)
-			if err != nil {
-				return nil, err
-			}
-			add(name, content)
-		}
-	}
-	return allSkipped, nil
-}
-
 func addVariablesFlag(cmd *cobra.Command, variables *[]string) {
 	cmd.Flags().StringArrayVar(variables, "var", nil, "fill in a ${NAME} of the files as `NAME=VALUE`; may be given several times")
 }
@@ -41,12 +23,18 @@ func readGitOps(cmd *cobra.Command, paths []string, namespace string, variables 
 	if err != nil {
 		return nil, err
 	}
-	skipped, err := readManifests(cmd, paths, files.Add)
+	input, err := manifestfiles.Read(cmd.InOrStdin(), paths)
 	if err != nil {
 		return nil, err
 	}
+	for _, file := range input.Files {
+		files.Add(file.Name, file.Content)
+	}
+	for _, skipped := range input.SkippedFiles {
+		files.AddUnreadable(skipped.Path, skipped.Reason)
+	}
 	// Of the skipped folders, record only those that may hold a Kustomize overlay, because an overlay could change the objects.
-	files.SkippedFolders = fileinput.PossibleOverlays(skipped, paths)
+	files.SkippedFolders = fileinput.PossibleOverlays(input.SkippedFolders, paths)
 	files.SkippedFiles = fileinput.PossibleRoutes(paths, files.SkippedFolders)
 	return files, nil
 }
@@ -58,6 +46,7 @@ func newGitOps(paths []string, namespace string, variables []string) (*gitops.Fi
 	}
 	files := &gitops.Files{
 		Namespace: namespace, Variables: map[string]string{}, WorkDir: workDir, Repository: fileinput.NewRepository(workDir, paths),
+		Silence: silenceLibraries,
 	}
 	for _, pair := range variables {
 		name, value, found := strings.Cut(pair, "=")
@@ -67,4 +56,16 @@ func newGitOps(paths []string, namespace string, variables []string) (*gitops.Fi
 		files.Variables[name] = value
 	}
 	return files, nil
+}
+
+// silenceLibraries discards what is printed to os.Stderr or the standard log, until restore is called. The command's own error output
+// keeps working, because it already holds the file.
+func silenceLibraries() (restore func()) {
+	stderr, logOutput := os.Stderr, log.Writer()
+	os.Stderr = nil // A write to a nil file returns an error.
+	log.SetOutput(io.Discard)
+	return func() {
+		os.Stderr = stderr
+		log.SetOutput(logOutput)
+	}
 }

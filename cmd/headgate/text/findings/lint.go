@@ -10,6 +10,7 @@ import (
 	"headgate/cmd/headgate/text/terminal"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/internal/textfile"
 	"headgate/ops/lint"
 )
 
@@ -55,7 +56,11 @@ func LintForGitHub(w io.Writer, report lint.Report) error {
 	for _, note := range report.Notes {
 		fmt.Fprintf(&b, "::notice::%s\n", messageEscaper.Replace(note))
 	}
-	_, err := io.WriteString(w, b.String()+lintSummary(report))
+	var printable strings.Builder
+	for line := range strings.Lines(b.String()) {
+		printable.WriteString(textfile.Printable(strings.TrimSuffix(line, "\n"), ' ') + "\n")
+	}
+	_, err := io.WriteString(w, printable.String()+lintSummary(report))
 	return err
 }
 

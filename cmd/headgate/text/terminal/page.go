@@ -20,6 +20,7 @@ type Page struct {
 
 // AddLine appends one line.
 func (p *Page) AddLine(label, format string, args ...any) {
+	label = textfile.Printable(label, p.ControlReplacement)
 	text := textfile.Printable(fmt.Sprintf(format, args...), p.ControlReplacement)
 	p.Text.WriteString(strings.TrimRight(fmt.Sprintf("%-*s %s", p.LabelWidth, label, text), " ") + "\n")
 }
