@@ -29,7 +29,7 @@ import (
 
 // A new host has no stored files, so it reads the ACME account and certificates from the Secrets that a release wrote.
 func TestACMESecretsOfReleasesAreRead(t *testing.T) {
-	for _, sample := range []policySample{sample03, sample05} {
+	for _, sample := range []policySample{sample03, sample05, sample06} {
 		t.Run(filepath.Base(sample.dir), sample.checkACMESecrets)
 	}
 }
@@ -64,6 +64,7 @@ func TestWebhookKeysOfReleasesAreRead(t *testing.T) {
 	for _, sample := range []struct{ dir, stateFile, address string }{
 		{release03, "/state/webhook.json", "127.0.0.1:9443"},
 		{release05, "/cluster-state/webhook.json", "192.0.2.10:9443"},
+		{release06, "/cluster-state/webhook.json", "192.0.2.10:9443"},
 	} {
 		var secret corev1.Secret
 		product.Must(t, json.Unmarshal(read(t, sample.dir+"/secrets/webhook.json"), &secret))

@@ -28,9 +28,6 @@ var withoutSample = map[string]string{
 	"/etc/headgate/kubeconfig": "Kubernetes defines its format",
 	"/run/headgate/tls/":       "the daemon writes it again from applied.json and includes.json",
 	"/tmp/headgate-acme.sh-*/": "it is deleted after each challenge",
-
-	"/var/lib/headgate/bodies/logouts/":  "it is new in 0.6",
-	"/var/lib/headgate/bodies/bindings/": "it is new in 0.6",
 }
 
 func TestEveryDocumentedFileHasASample(t *testing.T) {

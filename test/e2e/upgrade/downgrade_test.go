@@ -15,12 +15,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// downgradeSection returns "" if there is no such section, as while a downgrade needs no steps.
 func downgradeSection(t *testing.T, release, heading string) string {
 	t.Helper()
-	_, afterHeading, found := strings.Cut(string(read(t, "../../../docs/upgrade/from-"+release+".md")), "# "+heading+"\n")
-	if !found {
-		t.Fatalf("from-%s.md has no section %q", release, heading)
-	}
+	_, afterHeading, _ := strings.Cut(string(read(t, "../../../docs/upgrade/from-"+release+".md")), "# "+heading+"\n")
 	section, _, _ := strings.Cut(afterHeading, "\n##")
 	return section
 }
@@ -39,7 +37,7 @@ func listedKeys(section string) []string {
 // testdata/keys-<release>.txt has the keys that each release knows.
 func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
 	var listed []string
-	for _, release := range []string{"0.5", "0.4", "0.3", "0.2"} { // each section adds to the keys of the previous sections
+	for _, release := range []string{"0.6", "0.5", "0.4", "0.3", "0.2"} { // each section adds to the keys of the previous sections
 		listed = append(listed, listedKeys(downgradeSection(t, release, "Back to "+release))...)
 		known := strings.Fields(string(read(t, "testdata/keys-"+release+".txt")))
 		for _, key := range config.Keys() {
@@ -55,6 +53,9 @@ func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
 func TestTheDowngradeKeepsTheCertificatesOfACME(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("jq"))
 	codeBlocks, _ := markdown.Split(downgradeSection(t, "0.2", "Keep the certificates of ACME"))
+	if len(codeBlocks) == 0 {
+		t.Fatal("from-0.2.md has no script for the certificates")
+	}
 	state, err := filepath.Abs(release03 + "/state") // the state folder that release 0.3 wrote, with a certificate for acme.example.com
 	product.Must(t, err)
 	script := strings.NewReplacer("/var/lib/headgate", state, "shop.example.com", "acme.example.com").Replace(codeBlocks[0].Text)

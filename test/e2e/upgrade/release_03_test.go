@@ -32,6 +32,7 @@ type policySample struct {
 	gossipKeyID   string // identifies the key that is active in the stored keyring
 	// sessionCookies maps the name of a file with the cookie of a sticky session to the URL that has set it.
 	sessionCookies map[string]string
+	hasLogout      bool
 }
 
 const settings03 = `
@@ -104,6 +105,9 @@ func (s policySample) checkServedBy(t *testing.T, h host) {
 	}
 	expect("200 OK", "http://login.example.com/", "--cookie", s.readTrimmed(t, "cookie"))
 	expect("error: 401", "http://login.example.com/", "--data", "x")
+	if s.hasLogout {
+		expect("error: 401", "http://login.example.com/", "--data", "x", "--cookie", s.readTrimmed(t, "logged-out-cookie"))
+	}
 	expect("200 OK", "http://jwt.example.com/", "--oauth2-bearer", s.readTrimmed(t, "jwt"))
 	expect("error: 401", "http://jwt.example.com/")
 	// The stored quota has one of its three requests left.

@@ -40,6 +40,14 @@ const release04 = "testdata/0.4"
 //   - objects/served-without-class is a value of the Lease's annotation that is not empty.
 const release05 = "testdata/0.5"
 
+// release06 holds the files of release 0.6. Its hosts started without state, and repeated the history of release05 with these changes:
+//
+//   - A second user logged in and out again, and logged-out-cookie is what that session left.
+//   - 127.0.0.1 sent a request to bound.example.com, whose Service has sessionAffinity: ClientIP.
+//   - The released address in cluster-state and in the Lease was one that its Service had asked for.
+//   - run/proxy/upgrade-failure.json is a copy from release05, because its format is unchanged and its reader follows no link.
+const release06 = "testdata/0.6"
+
 var (
 	sample04 = policySample{
 		dir: release04, recordedAt: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC), hosts: 16, routes: 21, gossipKeyID: "be0166d0",
@@ -48,10 +56,14 @@ var (
 		dir: release05, recordedAt: time.Date(2027, time.January, 1, 13, 57, 0, 0, time.UTC), hosts: 17, routes: 23, gossipKeyID: "a01cd205",
 		sessionCookies: map[string]string{"sticky-cookie": "http://sticky.example.com/", "session-cookie": "http://192.0.2.28:81/session"},
 	}
+	sample06 = policySample{
+		dir: release06, recordedAt: time.Date(2027, time.January, 3, 3, 24, 0, 0, time.UTC), hosts: 18, routes: 24, gossipKeyID: "5dfa9b34",
+		sessionCookies: sample05.sessionCookies, hasLogout: true,
+	}
 )
 
 func forEachPolicySample(t *testing.T, check func(policySample, *testing.T)) {
-	for _, sample := range []policySample{sample03, sample04, sample05} {
+	for _, sample := range []policySample{sample03, sample04, sample05, sample06} {
 		t.Run(filepath.Base(sample.dir), func(t *testing.T) {
 			t.Parallel()
 			check(sample, t)

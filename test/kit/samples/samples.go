@@ -2,6 +2,7 @@
 //
 // A sample is a file or a message that a released version has produced. It lies beside the code that decodes it, for example in
 // vip/heartbeat/testdata/0.4. In a file of messages, each line has a label and one message as a quoted Go string, such as: request "{}".
+// A sample that is a symbolic link stands for a format that has not changed since the release to which it leads.
 //
 // Never regenerate or edit the samples, because hosts that run the release send exactly these bytes.
 package samples
