@@ -2,8 +2,8 @@
 // files or served state.
 //
 // Each host lists its settings as named items, grouped into parts. The items of a part are spread over buckets by the hash of their names.
-// A host sends the other hosts a summary with one checksum per bucket. It sends the summary only when it has changed, so an idle group
-// sends nothing.
+// A host sends the other hosts a summary with one checksum per bucket. It sends the summary only when it has changed or while the hosts
+// differ, so an idle group sends nothing.
 //
 // If host b has another value for a key, the checksum of one bucket differs. If that mismatch persists, this host requests the items of
 // that bucket from b, and so finds the key.
@@ -179,7 +179,9 @@ func (c *Comparer) runRound(ctx context.Context, hosts []string) {
 	for _, name := range hosts {
 		m := c.getOrAddMember(name)
 		isBackingOff := time.Now().Before(m.nextAttempt)
-		if !m.hasOurSummary && !isBackingOff {
+		// A delayed message can replace a newer summary with an older one, so a mismatch must be confirmed in each round.
+		needsExchange := !m.hasOurSummary || len(m.mismatches) > 0
+		if needsExchange && !isBackingOff {
 			requests.Go(func() { c.exchangeSummaries(ctx, name, m) })
 		}
 		for _, id := range m.bucketsWithoutNames() {
@@ -243,8 +245,9 @@ func (c *Comparer) exchangeSummaries(ctx context.Context, name string, m *member
 	reply, err := group.SendMessage[response](ctx, c.cfg.Channel, name, group.Message[request]{Head: withOurSummary})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	m.hasOurSummary = err == nil
+	onlyConfirms := m.hasOurSummary
 	if err == nil {
+		m.hasOurSummary = true
 		m.backoff = 0
 	} else {
 		m.backoff = group.Backoff(m.backoff, err)
@@ -256,12 +259,15 @@ func (c *Comparer) exchangeSummaries(ctx context.Context, name string, m *member
 	if isOlderRelease {
 		theirSummary = &summary{Version: olderRelease}
 	}
-	if hasResponded := err == nil || isOlderRelease; hasResponded {
+	hasResponded := err == nil || isOlderRelease
+	if hasResponded {
 		m.silentSince = time.Time{}
 	} else if m.silentSince.IsZero() {
 		m.silentSince = time.Now()
 	}
-	c.updateMismatches(m, theirSummary)
+	if hasResponded || !onlyConfirms { // One lost message must not hide a real difference.
+		c.updateMismatches(m, theirSummary)
+	}
 }
 
 func (m *member) persistentBuckets(part Part) (ids []bucketID, more bool) {

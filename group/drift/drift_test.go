@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"headgate/group"
 	"headgate/group/gossip"
 )
 
@@ -202,5 +203,26 @@ func TestOtherReleases(t *testing.T) {
 		a.set("host 7", "2")
 		advanceTime(20 * time.Second)
 		a.requireDifferences(t, "the version on b differs from this host's: an older release")
+	})
+}
+
+// With packet loss, a message can arrive after a newer one from the same host.
+func TestALateSummaryCausesNoLastingDifference(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newPair(t)
+		late := group.Message[request]{Head: request{From: "b", Summary: new(b.readFacts().summarize())}}
+		a.set("host 7", "2")
+		b.set("host 7", "2")
+		advanceTime(20 * time.Second)
+		if _, err := group.SendMessage[response](t.Context(), b, "a", late); err != nil {
+			t.Fatal(err)
+		}
+		advanceTime(20 * time.Second)
+		a.requireDifferences(t, "")
+		before := b.requestsReceived.Load()
+		advanceTime(time.Minute)
+		if sent := b.requestsReceived.Load() - before; sent != 0 {
+			t.Errorf("a has sent %d requests after the hosts agreed", sent)
+		}
 	})
 }
