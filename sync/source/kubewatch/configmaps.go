@@ -3,6 +3,7 @@ package kubewatch
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"sync"
 
@@ -40,8 +41,9 @@ func newSessionConfigMaps(s *session, pinned []snapshot.Key) *sessionConfigMaps 
 	c := &sessionConfigMaps{}
 	c.namedWatcher = newNamedWatcher(s, namedKind{
 		resource: "configmaps", example: &corev1.ConfigMap{}, tableKind: configMapKind, transform: c.trim, pinned: pinned,
-		overLimitPlaceholder: configMapOverLimit, onForbidden: c.markForbidden,
-		selector: func(key snapshot.Key) fields.Selector { return fields.OneTermEqualSelector("metadata.name", key.Name) },
+		overLimitPlaceholder: configMapOverLimit, onRefusal: c.noteRefusal,
+		keepsPrevious: func(w *namedWatch) bool { return !cache.IsDone(w.synced) },
+		selector:      func(key snapshot.Key) fields.Selector { return fields.OneTermEqualSelector("metadata.name", key.Name) },
 		needWatches: func(wanted []snapshot.Key) ([]snapshot.Key, bool) {
 			return slices.DeleteFunc(slices.Clone(wanted), c.isPinned), true
 		},
@@ -61,16 +63,6 @@ func (c *sessionConfigMaps) start(ctx context.Context) {
 	c.startWatches(ctx)
 }
 
-func (c *sessionConfigMaps) inherit(previous *snapshot.Snapshot) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, o := range previous.ConfigMaps {
-		if w := c.watches[o.Key]; w != nil && !cache.IsDone(w.synced) {
-			c.put(o)
-		}
-	}
-}
-
 func (c *sessionConfigMaps) isPinned(key snapshot.Key) bool {
 	return slices.Contains(c.kind.pinned, key)
 }
@@ -82,6 +74,12 @@ func configMapOverLimit(key snapshot.Key) *cachedObject {
 
 func (c *sessionConfigMaps) put(o *snapshot.ConfigMap) {
 	c.session.tables.put(&cachedObject{id: objectID{configMapKind, o.Key}, value: o})
+}
+
+func (c *sessionConfigMaps) noteRefusal(key snapshot.Key, status int) {
+	if status == http.StatusForbidden {
+		c.markForbidden(key)
+	}
 }
 
 // markForbidden stores a placeholder for a ConfigMap that RBAC denies access to. If the tables already have the ConfigMap's content, for

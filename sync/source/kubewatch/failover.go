@@ -19,7 +19,7 @@ const (
 	searchPause = 3 * time.Second
 )
 
-// failoverRequest asks Run to replace a session whose API server has failed.
+// failoverRequest asks Run to replace a session whose API server has failed. Behind a TCP balancer, the new server has the same address.
 type failoverRequest struct {
 	from *session
 	to   netip.AddrPort // the new server. Throughout this file, the zero address means the server in the kubeconfig.
@@ -37,22 +37,10 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 			continue
 		}
 		newest := sessions[len(sessions)-1]
-		others := s.servers.failoverServers(newest.kubeconfig.config)
-		var kubeconfigServer netip.AddrPort
-		recovered := newest.health.currentHealth().LastError == ""
-		serverInUse := newest.failoverServer // equals kubeconfigServer unless there has been a failover
-		canReturnToKubeconfigServer := serverInUse.IsValid()
-		hasAlternative := len(others) > 0 || canReturnToKubeconfigServer
-		if recovered || !hasAlternative {
+		if !newest.isFailing() || newest.health.waitsForPlugin() { // A probe would wait for the same plugin.
 			continue
 		}
-		// Probe the server in use too, and prefer it, so that one lost packet does not make us read the whole cluster again.
-		byPreference := slices.Concat([]netip.AddrPort{serverInUse, kubeconfigServer}, others)
-		server, err := firstReady(ctx, newest.kubeconfig.config, byPreference, s.log)
-		// A rebuilt cluster appears at the kubeconfig's address, even if the old one was last read elsewhere. The other servers may have
-		// left the cluster long ago, so their certificates say nothing about it.
-		s.kubeconfigServerHasUnknownCA.Store(isUnknownCA(err))
-		if err == nil && server != serverInUse {
+		if server, found := s.findReplacement(ctx, newest); found {
 			select {
 			case failovers <- failoverRequest{from: newest, to: server}:
 			case <-ctx.Done():
@@ -65,9 +53,28 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 	}
 }
 
-func (s *Source) failOver(ctx context.Context, request failoverRequest) {
-	if sessions := s.sessions(); len(sessions) == 0 || sessions[len(sessions)-1] != request.from {
-		return // The session was already replaced during the search.
+func (s *session) isFailing() bool { return s.health.currentHealth().LastError != "" }
+
+func (s *Source) findReplacement(ctx context.Context, failing *session) (server netip.AddrPort, found bool) {
+	var kubeconfigServer netip.AddrPort
+	serverInUse := failing.failoverServer // equals kubeconfigServer unless there has been a failover
+	// Probe the server in use too, and prefer it, so that one lost packet does not make us read the whole cluster again.
+	byPreference := slices.Concat([]netip.AddrPort{serverInUse, kubeconfigServer}, s.servers.failoverServers(failing.kubeconfig.config))
+	server, err := firstReady(ctx, failing.kubeconfig.config, byPreference, s.log)
+	// A rebuilt cluster appears at the kubeconfig's address, even if the old one was last read elsewhere. The other servers may have
+	// left the cluster long ago, so their certificates say nothing about it.
+	s.kubeconfigServerHasUnknownCA.Store(isUnknownCA(err))
+	if err != nil || server != serverInUse {
+		return server, err == nil
+	}
+	// A new connection to the same address works. If the session's own still does not, it has stalled, or leads to another server.
+	return server, checkReady(ctx, failing.client.Discovery().RESTClient()) != nil
+}
+
+// failOver reports whether it has started a session.
+func (s *Source) failOver(ctx context.Context, request failoverRequest) bool {
+	if sessions := s.sessions(); len(sessions) == 0 || sessions[len(sessions)-1] != request.from || !request.from.isFailing() {
+		return false // The session was replaced or has recovered since the search.
 	}
 	s.log.Warn("the API server cannot be used: switching to another one",
 		"apiServer", request.from.restConfig.Host, "next", configForServer(request.from.kubeconfig.config, request.to).Host)
@@ -77,6 +84,7 @@ func (s *Source) failOver(ctx context.Context, request failoverRequest) {
 	if err := s.startCandidate(ctx, request.from.kubeconfig, request.to); err != nil {
 		s.setKubeconfigError(err.Error())
 	}
+	return true
 }
 
 // firstReady probes all servers in parallel, and returns the first in list order that is ready and accepts our credentials. If none
@@ -122,7 +130,11 @@ func probeServer(ctx context.Context, config *rest.Config) error {
 		}
 		return conn, err
 	}
-	client, err := kubernetes.NewForConfig(config)
+	httpClient, err := newHTTPClient(config)
+	if err != nil {
+		return err
+	}
+	client, err := kubernetes.NewForConfigAndClient(config, httpClient)
 	if err != nil {
 		return err
 	}

@@ -57,6 +57,7 @@ type healthMonitor struct {
 	onRecovery func(ctx context.Context, outage bool) bool
 	// onPollFailure is called after each failed poll. It must not block.
 	onPollFailure func()
+	outages       watchOutages
 
 	mu                 sync.Mutex // guards the fields below
 	healthy            bool
@@ -64,6 +65,7 @@ type healthMonitor struct {
 	lastError          string
 	unauthorized       bool // the last poll got a 401
 	unknownCA          bool // the last poll could not verify the server
+	pluginHangs        bool // the last poll could not get credentials
 	lastContact        time.Time
 	failures           int                     // the number of consecutive failed polls
 	forbidden          map[resourceRead]string // for each denied request, the RBAC rule to add
@@ -143,6 +145,7 @@ func (h *healthMonitor) recordPoll(err error) bool {
 	defer h.mu.Unlock()
 	h.unauthorized = apierrors.IsUnauthorized(err)
 	h.unknownCA = isUnknownCA(err)
+	h.pluginHangs = errors.As(err, new(pluginHangsError))
 	if err == nil {
 		h.failures = 0
 		h.lastError = ""
@@ -201,6 +204,12 @@ func (h *healthMonitor) isUnauthorized() bool {
 	return h.unauthorized
 }
 
+func (h *healthMonitor) waitsForPlugin() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.pluginHangs
+}
+
 func (h *healthMonitor) wrap(next http.RoundTripper) http.RoundTripper { return &observer{h, next} }
 
 type observer struct {
@@ -210,6 +219,9 @@ type observer struct {
 
 func (o *observer) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := o.next.RoundTrip(request)
+	if err == nil {
+		o.health.outages.observe(request, response)
+	}
 	isPoll := request.URL.Path == readyPath // healthMonitor.run evaluates these itself
 	isOptional := request.Context().Value(optionalRequest{}) != nil
 	if isPoll || isOptional {

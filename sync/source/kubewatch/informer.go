@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes/scheme"
@@ -63,7 +65,7 @@ func (s *session) newInformer(
 	if !kind.IsCustomResource {
 		example = kind.New().(runtime.Object)
 	}
-	informer = cache.NewSharedIndexInformerWithOptions(listWatch, example, cache.SharedIndexInformerOptions{ObjectDescription: kind.Resource})
+	informer = s.newBareInformer(kind.Resource, listWatch, example)
 	changed := s.changed
 	if kind.Name == gatewayClassKind {
 		changed = func() {
@@ -82,4 +84,38 @@ func (s *session) newInformer(
 		panic(fmt.Sprintf("kubewatch: a new informer on %s: %v", kind.Resource, err))
 	}
 	return informer, registration.HasSyncedChecker()
+}
+
+// newBareInformer creates an informer without handlers. subject names what it reads, for reports about its watches.
+func (s *session) newBareInformer(subject string, requests *cache.ListWatch, example runtime.Object) cache.SharedIndexInformer {
+	listWatch := &cache.ListWatch{
+		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			// "0" accepts a cache of any age, but a session's lists are taken as proof that the host was current when the session began.
+			if o.ResourceVersion == "0" {
+				o.ResourceVersion = ""
+			}
+			return requests.ListWithContext(ctx, o)
+		},
+		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+			events, err := requests.WatchWithContext(ctx, o)
+			// After these two errors, client-go's streaming list sleeps for up to a minute, and ignores its context. After any other, it
+			// falls back to a plain list, whose backoff can be canceled. So hide the type of the error.
+			if o.SendInitialEvents != nil && (utilnet.IsConnectionRefused(err) || apierrors.IsTooManyRequests(err)) {
+				return nil, errors.New(err.Error())
+			}
+			return events, err
+		},
+	}
+	informer := cache.NewSharedIndexInformerWithOptions(listWatch, example, cache.SharedIndexInformerOptions{ObjectDescription: subject})
+	return followedInformer{informer, subject, &s.health.outages}
+}
+
+type followedInformer struct {
+	cache.SharedIndexInformer
+	subject string
+	outages *watchOutages
+}
+
+func (f followedInformer) RunWithContext(ctx context.Context) {
+	f.outages.follow(ctx, f.subject, f.SharedIndexInformer.RunWithContext)
 }

@@ -17,8 +17,9 @@ const (
 	// leaseRetry is the shorter delay after a failed read. It also applies while an older headgate release holds the Lease, because that
 	// situation ends as soon as an upgraded host writes the Lease.
 	leaseRetry = time.Second
-	// leaseTimeout limits each read, because startup waits for the first one.
-	leaseTimeout = 5 * time.Second
+	// firstLeaseTimeout limits the first read, because a new session waits for it. Later reads must succeed on a slow API server too.
+	firstLeaseTimeout = 5 * time.Second
+	leaseTimeout      = 30 * time.Second
 )
 
 // followLease polls the leader-election Lease until ctx ends. The headgate hosts share two records in its annotations: which Ingresses
@@ -37,8 +38,11 @@ func (s *session) followLease(ctx context.Context, lease snapshot.Key, onFirstRe
 			return
 		case <-timer.C:
 		}
-		wait := leasePeriod
-		if !s.readLease(ctx, lease) {
+		wait, timeout := leasePeriod, leaseTimeout
+		if first {
+			timeout = firstLeaseTimeout
+		}
+		if !s.readLease(ctx, lease, timeout) {
 			wait = leaseRetry
 		}
 		if first {
@@ -49,8 +53,8 @@ func (s *session) followLease(ctx context.Context, lease snapshot.Key, onFirstRe
 }
 
 // readLease returns false if the read should be repeated soon.
-func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
-	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
+func (s *session) readLease(ctx context.Context, lease snapshot.Key, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	object, err := s.client.CoordinationV1().Leases(lease.Namespace).Get(ctx, lease.Name, metav1.GetOptions{})
 	switch {
@@ -63,6 +67,7 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 	case apierrors.IsNotFound(err):
 		s.storeLeaseRecords(nil, "") // Without a Lease, both records are empty.
 	case apierrors.IsForbidden(err): // The status writer already reports the missing permission.
+		s.leaseIsKnown.Store(true)
 	default:
 		s.log.Debug("the Lease of the edge hosts is not read", "lease", lease.String(), "err", err)
 		return false
@@ -73,5 +78,15 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 func (s *session) storeLeaseRecords(classless *snapshot.Classless, freedAddresses string) {
 	if s.tables.setLeaseRecords(classless, freedAddresses) {
 		s.changed()
+	}
+	s.leaseIsKnown.Store(true)
+}
+
+// inheritLeaseRecords takes the previous session's records, unless this session has read its own.
+func (s *session) inheritLeaseRecords(previous *session) {
+	if !s.leaseIsKnown.Load() && previous.leaseIsKnown.Load() {
+		objects := previous.tables.snapshot()
+		s.tables.setLeaseRecords(objects.Classless, objects.FreedAddresses)
+		s.leaseIsKnown.Store(true)
 	}
 }

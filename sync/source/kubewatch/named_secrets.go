@@ -41,6 +41,9 @@ func newNamedSecrets(s *session, config Config) *namedSecrets {
 		resource: "secrets", example: &corev1.Secret{}, tableKind: secretByNameKind, transform: s.objectCache.transformNamed,
 		selector: n.selectorFor, needWatches: n.readableAndUnlisted, markRequests: n.markRequests, onWatchError: s.watchFailed,
 		overLimitPlaceholder: secretOverLimit,
+		// A forbidden Secret behaves like a missing one, even if the previous session could read it.
+		onRefusal:     func(key snapshot.Key, _ int) { s.tables.remove(objectID{secretByNameKind, key}) },
+		keepsPrevious: func(w *namedWatch) bool { return !w.isSettled() },
 		onLimitExceeded: func(excess int) {
 			s.log.Warn("too many Secrets of type Opaque are named: some are not read; give them type kubernetes.io/tls",
 				"left", excess, "most", maxNamedWatches)
@@ -55,6 +58,17 @@ func (n *namedSecrets) start(ctx context.Context, grants *secretGrants) {
 	if !n.startWatches(ctx) && ctx.Err() == nil {
 		n.session.log.Warn("some named Secrets are not read yet")
 	}
+}
+
+// unanswered includes the Secrets for which it is not known yet whether headgate may read them.
+func (n *namedSecrets) unanswered() (keys []snapshot.Key) {
+	if n.grants != nil {
+		undecided := n.grants.undecidedScopes()
+		keys = slices.DeleteFunc(slices.Clone(n.wantedKeys()), func(key snapshot.Key) bool {
+			return !slices.Contains(undecided, namespaceScope(key))
+		})
+	}
+	return append(keys, n.namedWatcher.unanswered()...)
 }
 
 func (n *namedSecrets) readableAndUnlisted(wanted []snapshot.Key) (keys []snapshot.Key, allPermissionsKnown bool) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -43,8 +44,10 @@ type namedKind struct {
 	// markRequests tells the health monitor which failures of a watch to tolerate.
 	markRequests func(context.Context, snapshot.Key) context.Context
 	onWatchError cache.WatchErrorHandlerWithContext
-	// onForbidden, if set, handles a denied first read, which then counts as a result. The watch keeps retrying in any case.
-	onForbidden func(snapshot.Key)
+	// onRefusal handles a first read that the API server has refused, which counts as a result. The watch keeps retrying.
+	onRefusal func(key snapshot.Key, status int)
+	// keepsPrevious reports whether a new session should take an object from the previous one, given the state of its own watch.
+	keepsPrevious func(*namedWatch) bool
 }
 
 // namedWatcher runs one informer for each wanted object of a kind that is not listed as a whole.
@@ -65,6 +68,15 @@ type namedWatch struct {
 	cancel  context.CancelFunc
 	synced  cache.DoneChecker // done once the object has been read or found missing
 	settled chan struct{}     // closed once the tables have a first result
+}
+
+func (w *namedWatch) isSettled() bool {
+	select {
+	case <-w.settled:
+		return true
+	default:
+		return false
+	}
 }
 
 func newNamedWatcher(s *session, kind namedKind) *namedWatcher {
@@ -115,6 +127,31 @@ func (n *namedWatcher) wantedKeys() []snapshot.Key {
 	return n.wanted
 }
 
+// unanswered returns the objects whose first read has no result yet.
+func (n *namedWatcher) unanswered() (keys []snapshot.Key) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.reconcileWatches() // A permission may have been confirmed a moment ago.
+	for key, w := range n.watches {
+		if !w.isSettled() {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// inherit copies the objects that this session has not read yet from the previous one, so that they do not look deleted.
+func (n *namedWatcher) inherit(previous *tables) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for key, w := range n.watches {
+		id := objectID{n.kind.tableKind, key}
+		if o := previous.find(id); o != nil && n.kind.keepsPrevious(w) {
+			n.session.tables.put(&cachedObject{id: id, value: o})
+		}
+	}
+}
+
 // refresh must follow a change in the result of needWatches, such as a revoked permission.
 func (n *namedWatcher) refresh() {
 	n.mu.Lock()
@@ -137,6 +174,7 @@ func (n *namedWatcher) reconcileWatches() (pending []<-chan struct{}, isFinal bo
 			w.cancel()
 			delete(n.watches, key)
 			n.session.tables.remove(objectID{n.kind.tableKind, key})
+			n.session.objectCache.forget(objectID{n.kind.tableKind, key})
 		}
 	}
 	// A placeholder may have the ID of its object, so it must be stored after the removals.
@@ -145,10 +183,8 @@ func (n *namedWatcher) reconcileWatches() (pending []<-chan struct{}, isFinal bo
 		if n.watches[key] == nil {
 			n.watches[key] = n.startWatch(key)
 		}
-		select {
-		case <-n.watches[key].settled:
-		default:
-			pending = append(pending, n.watches[key].settled)
+		if w := n.watches[key]; !w.isSettled() {
+			pending = append(pending, w.settled)
 		}
 	}
 	return pending, isFinal
@@ -197,7 +233,7 @@ func (n *namedWatcher) startWatch(key snapshot.Key) *namedWatch {
 	w := &namedWatch{cancel: cancel, settled: make(chan struct{})}
 	settle := sync.OnceFunc(func() { close(w.settled) })
 	listWatch := cache.NewListWatchFromClient(n.session.client.CoreV1().RESTClient(), n.kind.resource, key.Namespace, n.kind.selector(key))
-	informer := cache.NewSharedIndexInformerWithOptions(listWatch, n.kind.example, cache.SharedIndexInformerOptions{})
+	informer := n.session.newBareInformer(n.kind.resource+" "+key.String(), listWatch, n.kind.example)
 	publish := func(change func()) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -210,8 +246,8 @@ func (n *namedWatcher) startWatch(key snapshot.Key) *namedWatch {
 	publishStore := func() { publish(func() { n.copyFromStore(key, informer.GetStore()) }) }
 	onWatchError := func(ctx context.Context, r *cache.Reflector, err error) {
 		n.kind.onWatchError(ctx, r, err)
-		if n.kind.onForbidden != nil && apierrors.IsForbidden(err) && !cache.IsDone(w.synced) {
-			publish(func() { n.kind.onForbidden(key) })
+		if status := statusOf(err); isRefusal(status) && !w.isSettled() && !n.session.serverIsStarting(ctx) {
+			publish(func() { n.kind.onRefusal(key, status) })
 		}
 	}
 	registration, err := informer.AddEventHandler(n.handlerFor(publishStore))
@@ -227,6 +263,19 @@ func (n *namedWatcher) startWatch(key snapshot.Key) *namedWatch {
 		}
 	})
 	return w
+}
+
+// statusOf returns the HTTP status with which the API server has answered, or 0.
+func statusOf(err error) int {
+	if answer, ok := errors.AsType[*apierrors.StatusError](err); ok {
+		return int(answer.Status().Code)
+	}
+	return 0
+}
+
+// serverIsStarting reports whether the API server says that it is not ready. It denies everything until it has loaded the RBAC roles.
+func (s *session) serverIsStarting(ctx context.Context) bool {
+	return statusOf(checkReady(ctx, s.client.Discovery().RESTClient())) >= http.StatusInternalServerError
 }
 
 func (n *namedWatcher) handlerFor(changed func()) cache.ResourceEventHandler {

@@ -160,6 +160,13 @@ func (c *objectCache) drop(deleted *cachedObject) {
 	}
 }
 
+// forget is for an object whose watch has ended, so that no event will report its deletion.
+func (c *objectCache) forget(id objectID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.entries, id)
+}
+
 func (c *objectCache) retain(exists func(objectID) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

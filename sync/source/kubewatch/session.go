@@ -63,8 +63,9 @@ type session struct {
 	configuredSecrets        []snapshot.Key // Secrets to read even outside the watched namespaces, such as the default certificate
 	previousSecretNamespaces []snapshot.Key // the namespaces in which the previous session had Secrets
 
-	changed func()
-	lease   snapshot.Key // the Lease in whose annotations the headgate hosts share state
+	changed      func()
+	lease        snapshot.Key // the Lease in whose annotations the headgate hosts share state
+	leaseIsKnown atomic.Bool  // the API server has answered for the Lease, in this session or in the previous one
 
 	gatewayKinds       onDemandKinds
 	foreignFilterKinds onDemandKinds
@@ -148,7 +149,7 @@ func newSession(
 func (s *session) createClients(kubeconfigPath string) (err error) {
 	s.restConfig.Dial = s.serverIPs.dial
 	s.restConfig.Wrap(s.health.wrap)
-	if s.httpClient, err = rest.HTTPClientFor(s.restConfig); err != nil {
+	if s.httpClient, err = newHTTPClient(s.restConfig); err != nil {
 		return fmt.Errorf("building an HTTP client from the kubeconfig %s: %w", kubeconfigPath, err)
 	}
 	if s.client, err = kubernetes.NewForConfigAndClient(s.restConfig, s.httpClient); err != nil {

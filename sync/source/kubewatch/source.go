@@ -193,6 +193,8 @@ type Health struct {
 	// MissingPermissions lists the needed permissions that the last periodic access review found denied. A watch that is already open keeps
 	// working without its permission.
 	MissingPermissions []string
+	// FailingWatches names each resource that has had no working watch for 30 s although the API server is ready, with the cause.
+	FailingWatches []string
 	// Synced is true once Snapshot is complete.
 	Synced bool
 	// LastFault is the time of the connection's last fault, and FaultReason describes it: a failed request, a broken watch, an error
@@ -230,6 +232,9 @@ func (s *Source) Health() Health {
 		h = s.healthOf(current)
 		h.Synced = true
 		h.Listed = current.began
+		if h.Healthy {
+			h.FailingWatches = current.health.outages.describe(h.Since)
+		}
 		if h.Healthy && kubeconfigChangedAt.After(h.Since) {
 			h.Since = kubeconfigChangedAt
 		}
@@ -322,14 +327,23 @@ func (s *Source) Run(ctx context.Context) error {
 	// the file's hash differs from lastTriedHash.
 	forceNewSession := fingerprint{} // differs from the hash of every file
 	lastTriedHash := forceNewSession
+	var pause renewalPause
 	for {
 		if changed := s.applyKubeconfigPath(); changed {
 			lastTriedHash = forceNewSession
 		}
 		lastTriedHash = s.connectIfChanged(ctx, fileWatch, lastTriedHash)
+		// During a pause, the requests for a new session stay in their channels.
+		allowedFailovers := failovers
+		fromCurrent, fromCandidate := s.renewalRequests()
+		var pauseEnded <-chan time.Time
+		if remaining := pause.remaining(); remaining > 0 {
+			allowedFailovers, fromCurrent, fromCandidate, pauseEnded = nil, nil, nil, time.After(remaining)
+		}
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-pauseEnded:
 		case <-rescan.C:
 		case <-s.reloadKubeconfig:
 		case <-fileWatch.Changed():
@@ -343,19 +357,41 @@ func (s *Source) Run(ctx context.Context) error {
 			} else {
 				s.promoteCandidate()
 			}
-		case request := <-failovers:
-			s.failOver(ctx, request)
-		case reason := <-s.renewalRequests():
-			lastTriedHash = forceNewSession
-			if reason == rewind {
-				// etcd was restored from a backup. A resourceVersion may come up again with other content, so the cache cannot be trusted.
-				s.objectCache = newObjectCache()
+		case request := <-allowedFailovers:
+			if started := s.failOver(ctx, request); started {
+				pause.begin()
 			}
-			s.mu.Lock()
-			s.plannedRelist = reason == relist
-			s.mu.Unlock()
+		case reason := <-fromCurrent:
+			if reason != reconnect || !s.isReconnecting() {
+				s.prepareRenewal(reason, &pause)
+				lastTriedHash = forceNewSession
+			}
+		case reason := <-fromCandidate:
+			s.prepareRenewal(reason, &pause)
+			lastTriedHash = forceNewSession
 		}
 	}
+}
+
+func (s *Source) prepareRenewal(reason renewalReason, pause *renewalPause) {
+	if reason != relist {
+		pause.begin()
+	}
+	if reason == rewind {
+		// etcd was restored from a backup. A resourceVersion may come up again with other content, so the cache cannot be trusted.
+		s.objectCache = newObjectCache()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.plannedRelist = reason == relist
+}
+
+// isReconnecting reports whether a young candidate is listing from a ready server, so that another session would gain nothing.
+func (s *Source) isReconnecting() bool {
+	s.mu.Lock()
+	candidate := s.candidate
+	s.mu.Unlock()
+	return candidate != nil && time.Since(candidate.began) <= slowSync && !candidate.isFailing()
 }
 
 func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Watch, lastTriedHash fingerprint) fingerprint {
@@ -429,10 +465,7 @@ func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig
 	if !s.candidateHasSameKubeconfig { // Even if Relist has asked for this session, the new kubeconfig makes it an unplanned reconnect.
 		s.plannedRelist = false
 	}
-	candidate.tables.setControllers(s.controllers)
-	candidate.tables.setAdoption(s.adoption)
-	candidate.configMaps.setWanted(s.wantedConfigMaps) //nolint:contextcheck // its watches live as long as its session
-	candidate.namedSecrets.setWanted(s.wantedSecrets)  //nolint:contextcheck // its watches live as long as its session
+	s.passSettingsTo(candidate) //nolint:contextcheck // its watches live as long as its session
 	s.mu.Unlock()
 	if replacedCandidate != nil {
 		replacedCandidate.stop()
@@ -446,6 +479,14 @@ func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig
 	}
 	candidate.start(ctx)
 	return nil
+}
+
+// The caller holds s.mu.
+func (s *Source) passSettingsTo(candidate *session) {
+	candidate.tables.setControllers(s.controllers)
+	candidate.tables.setAdoption(s.adoption)
+	candidate.configMaps.setWanted(s.wantedConfigMaps)
+	candidate.namedSecrets.setWanted(s.wantedSecrets)
 }
 
 // The Secrets are sorted by namespace, so Compact removes all duplicates.
@@ -500,16 +541,16 @@ func (s *Source) candidateSynced() <-chan struct{} {
 	return s.candidate.synced
 }
 
-func (s *Source) renewalRequests() <-chan renewalReason {
+func (s *Source) renewalRequests() (fromCurrent, fromCandidate <-chan renewalReason) {
 	if current := s.current.Load(); current != nil {
-		return current.renewalRequests
+		fromCurrent = current.renewalRequests
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.candidate == nil {
-		return nil
+	if s.candidate != nil {
+		fromCandidate = s.candidate.renewalRequests
 	}
-	return s.candidate.renewalRequests
+	return fromCurrent, fromCandidate
 }
 
 // The candidate inherits the last known objects of any kinds that it cannot read.
@@ -525,9 +566,6 @@ func (s *Source) promoteCandidate() {
 	if !plannedRelist && s.current.Load() != nil {
 		s.callbacks.recordFault("everything was read over a new connection")
 	}
-	if old := s.current.Load(); old != nil && old.kubeconfigURL == candidate.kubeconfigURL {
-		candidate.configMaps.inherit(old.tables.snapshot())
-	}
 	isUnreadable := func(kind string) bool { return candidate.tables.unreadCause(kind) != "" }
 	inherited := s.previousState(candidate, isUnreadable)
 	if candidate.tables.usesGateways(inherited.objects) {
@@ -536,9 +574,12 @@ func (s *Source) promoteCandidate() {
 	candidate.tables.inherit(inherited)
 	candidate.tables.inheritPrunedSessions(func(wanted func(string) bool) knownState { return s.previousState(candidate, wanted) })
 	s.mu.Lock()
-	// Since s.candidate was cleared above, SetControllers and SetAdoption could not reach the candidate. Pass their settings on again.
-	candidate.tables.setControllers(s.controllers)
-	candidate.tables.setAdoption(s.adoption)
+	s.passSettingsTo(candidate) // Since s.candidate was cleared above, changes could not reach the candidate.
+	if old := s.current.Load(); old != nil && old.kubeconfigURL == candidate.kubeconfigURL {
+		candidate.configMaps.inherit(old.tables)
+		candidate.namedSecrets.inherit(old.tables)
+		candidate.inheritLeaseRecords(old)
+	}
 	old := s.current.Swap(candidate)
 	s.promotedAt = time.Now()
 	s.mu.Unlock()
