@@ -9,6 +9,7 @@ import (
 
 	"headgate/api/vipclient"
 	"headgate/config"
+	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/luapush"
@@ -32,6 +33,9 @@ type dataPlane struct {
 	// relay controls the stream process, a user-space TCP proxy. It is nil in a temporary gateway.
 	relay  *relayproc.Supervisor
 	kernel *forwarding.Client
+	// storedServices reads the stored TCP and UDP services only once. The VIP process overwrites their file with each correction, so a second
+	// read would lack the endpoints that were removed before.
+	storedServices func() (*forward.Desired, error)
 	// initialBGPReload makes the VIP process reread its BGP settings once, before the first services are sent.
 	initialBGPReload sync.Once
 
@@ -50,6 +54,9 @@ func openDataPlane(env *environment, nginxBinary string) *dataPlane {
 		kernel:           forwarding.NewClient(vipclient.PathsOf(env.config).Socket, env.log.With("component", "forwarding")),
 		listenersChanged: make(chan struct{}, 1),
 	}
+	dp.storedServices = sync.OnceValues(func() (*forward.Desired, error) {
+		return forwarding.ReadStored(vipclient.PathsOf(env.config).Services)
+	})
 	dp.openStateLog()
 	layout := assemble.Layout(env.config, env.paths, env.machine)
 	dp.proxy = nginxproc.New(dp.processConfig(nginxBinary, layout.Sockets()))

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -10,14 +11,25 @@ import (
 	"headgate/gateway/model"
 	"headgate/internal/wakeup"
 	"headgate/sync/reconcile"
+	"headgate/sync/stream/forwarding"
 )
 
 // kernelTimeout limits requests to the VIP process, which programs the kernel, so that it cannot block the reconcile loop.
 const kernelTimeout = time.Second
 
-// applyForwarding sends the TCP and UDP forwarding rules of a build to the kernel. It runs before nginx is updated. So client IP
+// loopKernel is the reconcile loop's view of the VIP process.
+type loopKernel struct{ *dataPlane }
+
+func (dp loopKernel) Changed() <-chan struct{} { return dp.kernel.Changed() }
+
+// Without pools, the kernel has no address of a Gateway, and the VIP process need not run.
+func (dp loopKernel) IsCurrent() bool {
+	return dp.kernel.HasApplied() || !dp.env.active.Load().config.LoadBalancer.Enabled()
+}
+
+// Apply sends the TCP and UDP forwarding rules of a build to the kernel. It runs before nginx is updated. So client IP
 // restrictions apply before a listener opens, and a configuration that is reported as applied has also reached the kernel.
-func (dp *dataPlane) applyForwarding(ctx context.Context, build *compose.Result) {
+func (dp loopKernel) Apply(ctx context.Context, build *compose.Result, withheld []netip.Addr) {
 	// The VIP process, which manages the virtual IPs, outlives the daemon. Make it reload its BGP settings once, because headgate.yaml
 	// may have changed while the daemon was not running.
 	dp.initialBGPReload.Do(func() { dp.reloadBGP(ctx, dp.env.config) })
@@ -25,11 +37,26 @@ func (dp *dataPlane) applyForwarding(ctx context.Context, build *compose.Result)
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
 	desired := forward.Plan(build.Model, dp.env.active.Load().options.VIPs...)
+	desired.Withhold(build.Model, withheld)
 	desired.SetDirectReturn(build.DirectReturn.Ports)
 	// Draining lists the addresses that have stopped using DSR, but still have such connections. Until those end, nodes may drop packets
 	// that come from these addresses, so NAT must use the host's own address as the source.
 	desired.SetMasquerade(build.DirectReturn.Draining)
 	dp.kernel.Set(ctx, desired)
+}
+
+// refreshStoredStreams copies the endpoints of a provisional model into the TCP and UDP services that were stored before the daemon started.
+func (dp *dataPlane) refreshStoredStreams(ctx context.Context, provisional *compose.Result) {
+	dp.relay.RefreshStoredPeers(provisional.Model)
+	stored, err := dp.storedServices()
+	if err != nil || stored == nil {
+		return
+	}
+	current := forward.Plan(provisional.Model, dp.env.active.Load().options.VIPs...)
+	current.SetDirectReturn(provisional.DirectReturn.Ports)
+	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
+	defer cancel()
+	dp.kernel.Set(ctx, forwarding.WithEndpointsFrom(*stored, current))
 }
 
 // recordListeners records the time at which nginx's listeners change, so that openingPorts becomes true. While it is true, this host takes

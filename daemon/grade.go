@@ -38,7 +38,7 @@ func newGrading() grading {
 // assessGrade ignores nginx, because the VIP process checks nginx itself, and much more often.
 func assessGrade(s admin.Status, loop reconcile.Status) grade.Assessment {
 	if loop.LastPass.IsZero() {
-		return s.Assess().With(grade.Starting, "")
+		return s.Assess().With(grade.Starting, s.Source.DescribeWait())
 	}
 	return s.Assess()
 }

@@ -2,12 +2,9 @@ package daemon
 
 import (
 	"context"
-	"sync"
 
-	"headgate/api/vipclient"
 	"headgate/component/clusters"
 	"headgate/component/quarantine"
-	"headgate/gateway/forward"
 	"headgate/gateway/luastate"
 	"headgate/sync/nginx/statelog"
 	"headgate/sync/source/kubewatch"
@@ -43,18 +40,13 @@ func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clus
 // storedCorrections returns a hook for the reconcile loop. The loop calls it while the daemon cannot build a new state, and nginx still
 // serves the state that was stored on disk, for example after a restart during an outage of the cluster.
 func (dp *dataPlane) storedCorrections(guard *quarantine.Guard) func(context.Context) map[string]*luastate.Object {
-	// Read the stored TCP and UDP services only once. The VIP process overwrites their file with each correction, so a second read would lack
-	// the endpoints that were removed before.
-	services := sync.OnceValues(func() (*forward.Desired, error) {
-		return forwarding.ReadStored(vipclient.PathsOf(dp.env.config).Services)
-	})
 	return func(ctx context.Context) map[string]*luastate.Object {
 		upstreams, excluded := guard.CorrectStored()
 		if upstreams == nil { // Nothing was ever quarantined.
 			return nil
 		}
 		dp.relay.ExcludeStoredPeers(excluded)
-		if stored, err := services(); err != nil {
+		if stored, err := dp.storedServices(); err != nil {
 			dp.env.log.Error("quarantined endpoints stay in the TCP and UDP services", "err", err)
 		} else if stored != nil {
 			ctx, cancel := context.WithTimeout(ctx, kernelTimeout)

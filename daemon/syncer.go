@@ -87,11 +87,14 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 		Control: timedControl{sy.plane.control, metrics.ObservePush}, AppliedFile: sy.env.paths.AppliedConf,
 		Recorder: sy.history, Log: sy.env.log.With("component", "reconcile"),
 	}
+	if watcher := sy.inputs.source.watcher; watcher != nil {
+		c.Cluster = watcher
+	}
 	// A command such as `headgate explain` starts a temporary gateway, which must not contact backends or change the host's network.
 	if !sy.env.isTemporary {
 		c.Checker = sy.inputs.checker
-		c.Forward = sy.plane.applyForwarding
-		c.ForwardingChanged = sy.plane.kernel.Changed()
+		c.Kernel = loopKernel{sy.plane}
+		c.RefreshStreams = sy.plane.refreshStoredStreams
 		builder.kernel = sy.plane.kernel
 		c.Reachability = sy.inputs.reachability
 		builder.reachability = sy.inputs.reachability

@@ -17,6 +17,10 @@ func (s Status) sourceConditions() (list health.List) {
 		}
 		list = append(list, c)
 	}
+	// All hosts usually share this fault, so it does not lower the grade. A host that misses changes alone falls behind its partners.
+	if len(s.Source.FailingWatches) > 0 {
+		list.Add(health.SourceUnreadable, "%s", s.Source.describeFailingWatches())
+	}
 	if len(s.Source.MissingPermissions) > 0 {
 		list.Add(health.PermissionMissing, "%s", s.Source.describeMissingPermissions())
 	}
@@ -51,18 +55,38 @@ func (s Source) describeFailedServer() string {
 }
 
 func (s Source) describeMissingPermissions() string {
+	return "the roles do not allow this host to " + joinFirst(s.MissingPermissions)
+}
+
+func (s Source) describeFailingWatches() string {
+	return "the API server is ready, but this host cannot watch " + joinFirst(s.FailingWatches) +
+		", and misses their changes: look for the cause in the API server's log"
+}
+
+// DescribeWait says what the first sync waits for, or returns "".
+func (s Source) DescribeWait() string {
+	if len(s.WaitsFor) == 0 {
+		return ""
+	}
+	return "waiting for the API server to send " + joinFirst(s.WaitsFor)
+}
+
+func joinFirst(items []string) string {
 	const maxShown = 4
-	text := strings.Join(s.MissingPermissions[:min(maxShown, len(s.MissingPermissions))], ", ")
-	if more := len(s.MissingPermissions) - maxShown; more > 0 {
+	text := strings.Join(items[:min(maxShown, len(items))], ", ")
+	if more := len(items) - maxShown; more > 0 {
 		text += fmt.Sprintf(" (and %d more)", more)
 	}
-	return "the roles do not allow this host to " + text
+	return text
 }
 
 func (s Source) condition() (health.Condition, bool) {
 	switch {
 	case !s.Synced && !s.Healthy && s.Error != "":
-		return health.New(health.SourceNotSynced, "the source has not been read completely yet: %s", s.Error), true
+		reasons := strings.TrimSuffix(s.Error+"; "+s.DescribeWait(), "; ")
+		return health.New(health.SourceNotSynced, "the source has not been read completely yet: %s", reasons), true
+	case !s.Synced && len(s.WaitsFor) > 0:
+		return health.New(health.SourceNotSynced, "the source has not been read completely yet: %s", s.DescribeWait()), true
 	case !s.Synced:
 		return health.New(health.SourceNotSynced, "the source has not been read completely yet"), true
 	case !s.Healthy && s.PreviousKubeconfig:
@@ -130,6 +154,9 @@ func (c Cluster) conditions() (list health.List) {
 	}
 	if c.Source.CARotated {
 		list = append(list, health.New(health.ClusterCARotated, "cluster %s %s", c.Name, caRotatedSuffix).About(c.Name))
+	}
+	if len(c.Source.FailingWatches) > 0 {
+		list = append(list, health.New(health.ClusterProblem, "cluster %s: %s", c.Name, c.Source.describeFailingWatches()).About(c.Name))
 	}
 	if len(c.Source.MissingPermissions) > 0 {
 		missing := health.New(health.PermissionMissing, "cluster %s: %s", c.Name, c.Source.describeMissingPermissions()).About(c.Name)

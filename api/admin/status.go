@@ -152,6 +152,10 @@ type Source struct {
 	FailedAPIServer string `json:"failedApiServer,omitempty"`
 	// MissingPermissions lists the RBAC permissions that the host needs but lacks, such as "watch services".
 	MissingPermissions []string `json:"missingPermissions,omitempty"`
+	// FailingWatches names the resources that have had no working watch for 30 s although the API server is ready, each with the cause.
+	FailingWatches []string `json:"failingWatches,omitempty"`
+	// WaitsFor names the objects and kinds that the API server has not sent yet, and for which the first sync waits.
+	WaitsFor []string `json:"waitsFor,omitempty"`
 	// Credential is nil if the kubeconfig has no credential with a known expiry.
 	Credential *Credential `json:"credential,omitempty"`
 	// CARotated is true if the cluster has published a new CA since the kubeconfig came into use.

@@ -5,6 +5,7 @@ import (
 
 	"headgate/gateway/compose/internal/placement"
 	"headgate/gateway/forward"
+	"headgate/gateway/model"
 	"headgate/gateway/reach"
 )
 
@@ -52,6 +53,9 @@ type TakenPort = placement.TakenPort
 func (b *Builder) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 	b.placement.ReportTakenUDP(taken)
 }
+
+// KeepUpstreams makes builds include the endpoints of these upstreams, even if no route uses them. nil ends that.
+func (b *Builder) KeepUpstreams(ids []model.UpstreamID) { b.upstreams.Keep(ids) }
 
 // SetReachability sets the table that says how the pods of each node are reached. It reports whether the result of the next build may
 // change.

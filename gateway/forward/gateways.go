@@ -1,10 +1,37 @@
 package forward
 
 import (
+	"net/netip"
 	"slices"
 
 	"headgate/gateway/model"
 )
+
+// Withhold closes nginx's ports on the given addresses of Gateways. It also leaves out such an address if no other port remains on it.
+func (d Desired) Withhold(m *model.Model, addresses []netip.Addr) {
+	if len(addresses) == 0 {
+		return
+	}
+	for _, port := range m.Gateways.Ports {
+		if !slices.Contains(addresses, port.Address.Addr()) {
+			continue
+		}
+		for _, key := range []Key{{port.Address, model.TCP}, {port.Address, model.UDP}} {
+			if service := d.Services[key]; service != nil && service.Local {
+				delete(d.Services, key)
+			}
+		}
+	}
+	inUse := map[netip.Addr]bool{}
+	for key := range d.Services {
+		inUse[key.Address.Addr()] = true
+	}
+	for _, a := range addresses {
+		if !inUse[a] {
+			delete(d.Addresses, a)
+		}
+	}
+}
 
 // openProxyPorts lets traffic reach nginx on the ports of Gateways. On pool addresses, the kernel blocks every port that has no entry in
 // d.Services.

@@ -98,3 +98,18 @@ func (index *portIndex) Describe() filter.Settings {
 	}
 	return settings
 }
+
+// ReadGatewayAddresses returns model.Gateways.Addresses of a saved state, or nil if they cannot be read.
+func ReadGatewayAddresses(hashesByKey map[string]string, loadBody func(hash string) ([]byte, error)) (addresses []netip.Addr) {
+	hash, exists := hashesByKey[PortIndexKey]
+	if !exists {
+		return nil
+	}
+	body, _ := loadBody(hash)
+	for _, text := range decode[portIndex](body).Addresses {
+		if a, err := netip.ParseAddr(text); err == nil {
+			addresses = append(addresses, a)
+		}
+	}
+	return addresses
+}

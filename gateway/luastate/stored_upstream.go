@@ -63,3 +63,22 @@ func (u StoredUpstream) WithPeers(peers []model.Peer) *Object {
 	smaller.Clusters = smaller.Clusters.withPeers(peers)
 	return newObject(u.object.Key, encodeBody(&smaller))
 }
+
+// WithEndpointsFrom returns the upstream with its stored settings, and the endpoints that m has for it. It returns nil if m has none that
+// fit.
+func (u StoredUpstream) WithEndpointsFrom(m *model.Model) *Object {
+	current := m.UpstreamNamed(u.ID)
+	if current.ID == "" { // A variant with other balancing settings has the same endpoints as the plain upstream.
+		plainID, _, _ := strings.Cut(string(u.ID), "#")
+		current = m.UpstreamNamed(model.UpstreamID(plainID))
+	}
+	isUnresolved := u.body.Outside && len(current.Peers) == 0
+	if current.ID == "" || isUnresolved || current.Reserve != u.body.Reserve || current.Outside != u.body.Outside {
+		return nil
+	}
+	refreshed := u.body
+	refreshed.peerLists = newPeerLists(current.Peers, current.Pods)
+	refreshed.Clusters = newClusters(current.Clusters).withPeers(current.Peers)
+	refreshed.Reconnect = inMilliseconds(current.Reconnect)
+	return newObject(u.object.Key, encodeBody(&refreshed))
+}

@@ -44,6 +44,7 @@ func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 		Since: h.Since, Error: strings.Join(errs, "; "), APIServer: withoutPassword(h.Server), MissingPermissions: h.MissingPermissions,
 		PreviousKubeconfig: !kubeconfigUsable && connectionWorks,
 		CARotated:          h.CARotated,
+		FailingWatches:     h.FailingWatches,
 		FailedAPIServer:    withoutPassword(h.FailedServer),
 	}
 	for _, server := range h.OtherServers {

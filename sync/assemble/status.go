@@ -46,6 +46,7 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	status := base
 	loop := reports.Loop
 	status.Source.Synced = loop.Synced
+	status.Source.WaitsFor = loop.WaitsFor
 	status.Revision = admin.Revision{Desired: loop.Desired, Applied: loop.Applied}
 	// LastKnownGood is set after a restart, until the first build has finished. The loop has built nothing yet, and nginx serves the state
 	// from the state log. So take the revision from what nginx reports (loop.Proxy), and the counts from that log.

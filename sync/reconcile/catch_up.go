@@ -41,7 +41,7 @@ func (l *Loop) catchUp(ctx context.Context) catchUpResult {
 
 func (l *Loop) describePendingWork() string {
 	switch {
-	case l.nextStatus.Err != nil || !l.nextStatus.Synced:
+	case l.nextStatus.Err != nil || l.nextStatus.Passes == 0: // no pass has had a complete snapshot yet
 		return ""
 	case l.search.isRunning():
 		return "nginx has rejected the configuration, and the setting at fault is being searched for"

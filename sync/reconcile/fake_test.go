@@ -369,7 +369,8 @@ type fakeBuilder struct {
 	externalNames        []string                 // the DNS names of ExternalName Services
 	servicesByHost       map[string]string        // host → name of its Service, which has one endpoint
 	profilesByHost       map[string]model.Profile // host → profile; overrides the name's prefix
-	edit                 func(*model.Host)        // changes each host at the end; may be nil
+	keptUpstreams        []model.UpstreamID
+	edit                 func(*model.Host) // changes each host at the end; may be nil
 }
 
 // The loop calls the next four methods to pass facts about nginx and the host to the next build. This fake ignores facts about ports.
@@ -378,6 +379,8 @@ func (b *fakeBuilder) StoreRegexVerdicts(v map[string]string) { maps.Copy(b.comp
 func (*fakeBuilder) RefusePorts(map[netip.AddrPort]string)    {}
 
 func (*fakeBuilder) ReportTakenUDP(map[netip.AddrPort]compose.TakenPort) {}
+
+func (b *fakeBuilder) KeepUpstreams(ids []model.UpstreamID) { b.keptUpstreams = ids }
 
 func (b *fakeBuilder) RejectProfile(name, why string) {
 	b.mu.Lock()

@@ -20,6 +20,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/internal/sorted"
 	"headgate/internal/tick"
@@ -63,6 +64,24 @@ type OnDemandFetcher interface {
 	Want([]snapshot.Key) bool
 }
 
+// Cluster tells what a complete snapshot still lacks. *kubewatch.Source implements it.
+type Cluster interface {
+	// Unread lists the objects for which the API server has not answered yet. An empty Key stands for a whole kind.
+	Unread() []problem.Ref
+	// Answers reports whether the API server is ready.
+	Answers() bool
+}
+
+// Kernel forwards TCP and UDP ports, and announces the addresses of Services and Gateways.
+type Kernel interface {
+	// Changed signals that the state of the forwarding has changed in a way that requires a new build.
+	Changed() <-chan struct{}
+	// Apply installs a build, but keeps nginx's ports closed on the withheld addresses.
+	Apply(ctx context.Context, build *compose.Result, withheld []netip.Addr)
+	// IsCurrent reports whether the last Apply is known to be in force.
+	IsCurrent() bool
+}
+
 // Builder turns snapshots into routing models. Its other methods pass on facts about nginx and the host for the next build.
 // *compose.Builder implements it.
 type Builder interface {
@@ -75,6 +94,8 @@ type Builder interface {
 	RefusePorts(why map[netip.AddrPort]string)
 	// ReportTakenUDP sets the UDP ports that other programs on this host use.
 	ReportTakenUDP(map[netip.AddrPort]compose.TakenPort)
+	// KeepUpstreams makes builds include the endpoints of these upstreams, even if no route uses them.
+	KeepUpstreams([]model.UpstreamID)
 }
 
 // Proxy starts and reloads nginx. *nginxproc.Proxy implements it.
@@ -122,6 +143,8 @@ type Config struct {
 	Checker      Checker         // nil: all endpoints are assumed healthy
 	Secrets      OnDemandFetcher // nil: snapshots already contain all Secrets
 	ConfigMaps   OnDemandFetcher // nil: snapshots already contain all ConfigMaps
+	Cluster      Cluster         // nil: a complete snapshot lacks nothing
+	Kernel       Kernel          // nil: nothing is forwarded or announced
 	Reachability Reachability    // nil: the network paths to pods are not probed
 	Recorder     Recorder        // nil: no history is kept
 	Streams      Streams         // nil: there is no separate process for TLS passthrough and the PROXY protocol
@@ -150,13 +173,12 @@ type Config struct {
 	ObservePeriod time.Duration
 	// OnApplied is called after each successful pass, on the loop's goroutine. It must not block, and may use the Builder. May be nil.
 	OnApplied func(Pass)
-	// Forward passes each build to the kernel's TCP and UDP forwarding, before nginx gets it. May be nil.
-	Forward func(context.Context, *compose.Result)
-	// ForwardingChanged signals that the state of that forwarding has changed in a way that requires a new build. May be nil.
-	ForwardingChanged <-chan struct{}
 	// Corrections is called instead of a build while the source is incomplete. It returns replacements for outdated objects in the state
 	// log, keyed by their names there. May be nil.
 	Corrections func(context.Context) map[string]*luastate.Object
+	// RefreshStreams is called while the first build waits. It copies the endpoints of a provisional build into the stored TCP and UDP
+	// services. May be nil.
+	RefreshStreams func(context.Context, *compose.Result)
 	// Adapt applies settings from Kubernetes objects before each build. May be nil.
 	Adapt Adapt
 	// Log may be nil.
@@ -192,6 +214,8 @@ const (
 	// fetchTimeout is how long a pass waits for newly referenced Secrets. Otherwise it would report them as missing, and the routes that
 	// need them would return 503.
 	fetchTimeout = 2 * time.Second
+	// unreadTimeout is how long the first build waits for an object while the API server is ready.
+	unreadTimeout = time.Minute
 	// callTimeout limits one operation on the control socket. Each HTTP request of the operation also has its own, shorter timeout.
 	callTimeout = time.Minute
 )
@@ -216,6 +240,8 @@ type Loop struct {
 	encoder        compatibleEncoder
 	renderCache    nginxconf.Cache
 	waits          inputWaits
+	unread         unreadWait
+	addresses      gatewayAddresses
 	debounce       debouncer
 	retry          retrySchedule
 	daemonConflict daemonConflict
@@ -291,7 +317,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			l.debounce.requestPass(time.Now())
 		case <-l.reachabilityChanged():
 			l.debounce.requestPass(time.Now())
-		case <-l.cfg.ForwardingChanged:
+		case <-l.kernelChanged():
 			l.debounce.requestPass(time.Now())
 		case <-l.streamsChanged():
 			l.debounce.requestPass(time.Now())
@@ -308,6 +334,7 @@ func (l *Loop) Run(ctx context.Context) error {
 				l.debounce.requestPass(time.Now())
 			}
 			l.checkCertificateValidity(time.Now())
+			l.releaseFormerAddresses(time.Now())
 		case <-timer.C:
 			l.runPassIfDue(ctx)
 		case reply := <-l.snapshotRequests:

@@ -20,6 +20,9 @@ import (
 // errRebuild makes the pass build and apply again, because it has learned of a new constraint.
 var errRebuild = errors.New("build again")
 
+// errWaiting means that a build lacks inputs that are still being fetched, and must not be applied.
+var errWaiting = errors.New("the build waits for its inputs")
+
 // maxBuilds limits the builds of one pass. A pass builds again if nginx needs more shared memory, or rejects a profile.
 const maxBuilds = 16
 
@@ -28,6 +31,7 @@ func (l *Loop) adoptOrStartProxy(ctx context.Context) {
 	if err := l.conf.load(l.cfg.AppliedFile); err != nil {
 		l.log.Warn("applied configuration not remembered: the proxy will be reloaded once", "err", err)
 	}
+	l.addresses.load(l.cfg.StateLog)
 	running := l.cfg.Proxy.Adopt(ctx)
 	if !running && l.cfg.StateLog.Revision() > 0 && ctx.Err() == nil {
 		err := l.startFromLog(ctx)
@@ -52,6 +56,7 @@ func (l *Loop) adoptOrStartProxy(ctx context.Context) {
 // pass builds nothing until the source has read all objects, because a partial snapshot would remove valid routes.
 func (l *Loop) pass(ctx context.Context) error {
 	started := time.Now()
+	l.noteUnreadBeforeSnapshot()
 	snap, complete := l.cfg.Source.Snapshot()
 	if !complete {
 		return l.correctStoredState(ctx) // meanwhile, only fix outdated endpoints in the stored state
@@ -62,21 +67,26 @@ func (l *Loop) pass(ctx context.Context) error {
 			return err
 		}
 	}
-	l.nextStatus.Synced = true
 	l.nextStatus.Passes++
 	changed := false
 	for range maxBuilds {
 		l.heartbeats.Add(1)
 		result, err := l.buildOrRecover(ctx, snap)
-		if result == nil { // the build has failed, or has to wait
+		if errors.Is(err, errWaiting) {
+			return l.refreshStoredEndpoints(ctx, result)
+		}
+		l.nextStatus.Synced, l.nextStatus.WaitsFor = true, nil
+		if err != nil {
 			return err
 		}
-		if l.cfg.Forward != nil {
-			l.cfg.Forward(ctx, result)
-		}
+		result = l.withFormerAddresses(l.withUnreadExplained(result))
+		withheld := l.forward(ctx, result)
 		result = l.applyStreams(ctx, result, snap)
 		changedNow, err := l.apply(ctx, result)
 		changed = changed || changedNow
+		if len(withheld) > 0 { // nginx may know these addresses by now.
+			l.forward(ctx, result)
+		}
 		if errors.Is(err, errRebuild) {
 			continue
 		}
@@ -126,8 +136,12 @@ func (l *Loop) buildOrRecover(ctx context.Context, snap *snapshot.Snapshot) (res
 	return l.build(ctx, snap)
 }
 
-// build returns (nil, nil) if the pass has to wait for DNS, Secrets, ConfigMaps or network probes.
+// build returns errWaiting if the pass has to wait for the API server, DNS or network probes. With that error, it returns the provisional
+// result, if there is one.
 func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Result, error) {
+	if l.mustWaitForNetworkKinds() {
+		return nil, errWaiting
+	}
 	objects := l.withBackgroundResults(snap)
 	l.builtSnapshot = objects
 	result := l.ports.buildWithUsablePorts(objects)
@@ -135,8 +149,9 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	isFirst := l.lastBuild == nil
 	if (isFirst && l.waits.mustWaitForDNS(objects, result.ExternalNames)) ||
 		l.waits.mustWaitForFetches(result, objects) ||
+		l.mustWaitForUnread() ||
 		(isFirst && l.waits.mustWaitForProbes()) {
-		return nil, nil
+		return result, errWaiting
 	}
 	// The build leaves out rules whose regular expressions nginx has not validated yet.
 	if len(result.UnvalidatedRegexes) == 0 {
@@ -161,7 +176,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	result = l.ports.buildWithUsablePorts(objects)
 	l.requestBackgroundWork(result) // the newly validated rules may add backends
 	if isFirst && l.waits.mustWaitForProbes() {
-		return nil, nil
+		return nil, errWaiting
 	}
 	return result, nil
 }
@@ -267,6 +282,7 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 	} else if err := l.push(ctx, update{state: desired.State, delta: diff.Delta}); err != nil {
 		return outcome.reloaded, errors.Join(outcome.reloadErr, err)
 	}
+	l.addresses.notePushed(modelToServe)
 	if l.search.isRunning() { // The routes then use only the profiles that nginx already has.
 		l.conf.notePushedFor(l.proxy.applied.Config)
 	} else {

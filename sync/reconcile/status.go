@@ -16,8 +16,10 @@ import (
 
 // Status is an immutable snapshot of the control loop's state.
 type Status struct {
-	// Synced is true once all objects have been read from the source.
+	// Synced is true once all objects have been read from the source, and the first build waits for nothing.
 	Synced bool
+	// WaitsFor names the objects and kinds that the first build waits for.
+	WaitsFor []string
 	// Ready is true if nginx has the result of the last pass.
 	// It can be true while some virtual hosts still wait for a test of whether nginx accepts their new settings.
 	Ready bool

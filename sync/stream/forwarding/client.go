@@ -47,6 +47,7 @@ type Client struct {
 	attemptDone    chan struct{}    // closed when the next attempt to send has finished
 	failureMessage string
 	acked          *forward.Desired                // the state that the VIP process has acknowledged; nil after a failed attempt
+	applied        *forward.Desired                // like acked, but also nil if an empty state could not be sent
 	verdicts       map[forward.Key]forward.Verdict // for each service, whether direct server return works
 }
 
@@ -100,6 +101,14 @@ func (c *Client) IsAcknowledged() bool {
 	return c.acked == c.desired // Each change stores a new pointer, so comparing the pointers is enough.
 }
 
+// HasApplied reports whether the desired state has reached the kernel. Unlike IsAcknowledged, it makes no exception for an empty state,
+// because a VIP process that starts later would install the services that it has stored.
+func (c *Client) HasApplied() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.applied == c.desired
+}
+
 // Run talks to the VIP process until ctx ends, across its restarts.
 func (c *Client) Run(ctx context.Context) error {
 	lastSuccess := time.Now()
@@ -134,6 +143,10 @@ func (c *Client) Run(ctx context.Context) error {
 		}
 		c.mu.Lock()
 		c.acked = acked
+		c.applied = nil
+		if err == nil {
+			c.applied = desired
+		}
 		c.mu.Unlock()
 		close(attemptDone)
 	}

@@ -36,3 +36,23 @@ func WithoutPeers(d forward.Desired, excluded map[netip.AddrPort]bool) forward.D
 	}
 	return d
 }
+
+// WithEndpointsFrom returns a copy of stored with the endpoints of current. A service that current lacks, or in which more than the
+// endpoints differ, stays as it is.
+func WithEndpointsFrom(stored, current forward.Desired) forward.Desired {
+	stored.Services = maps.Clone(stored.Services)
+	for key, service := range stored.Services {
+		now := current.Services[key]
+		if now == nil || now.Local != service.Local || now.Restricted != service.Restricted || !slices.Equal(now.Sources, service.Sources) {
+			continue
+		}
+		refreshed := *service
+		refreshed.Peers, refreshed.Shares, refreshed.BypassedNodePorts = now.Peers, now.Shares, now.BypassedNodePorts
+		if service.Direct != nil && now.Direct != nil {
+			refreshed.Direct = new(*service.Direct)
+			refreshed.Direct.Nodes, refreshed.Direct.Controls = now.Direct.Nodes, now.Direct.Controls
+		}
+		stored.Services[key] = &refreshed
+	}
+	return stored
+}

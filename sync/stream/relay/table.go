@@ -70,6 +70,11 @@ type Backend struct {
 	Clusters  []Cluster          `json:"clusters,omitempty"`
 }
 
+// SetEndpoints replaces Peers and Clusters with those of an upstream.
+func (b *Backend) SetEndpoints(u *model.Upstream) {
+	b.Peers, b.Clusters = usablePeers(u.PeersInUse()), clustersOf(u)
+}
+
 // A stream without Backends counts as having one, made of its own fields.
 func (s *Stream) allBackends() []Backend {
 	if len(s.Backends) > 0 {

@@ -22,6 +22,7 @@ type Stage struct {
 	upstreamsOfService collection.Index[snapshot.Key, model.UpstreamID]
 	upstreamsOfDNSName collection.Index[string, model.UpstreamID]
 	dirtyUpstreams     map[model.UpstreamID]struct{}
+	kept               []Ref
 	peerQuota          peerQuota
 	otherClusters      map[string]clusterIndex
 	// callerCountByService counts, for each Service, the virtual hosts whose filters call it, for example to authenticate clients.
