@@ -215,10 +215,11 @@ test-random-long: ## run all packages with random tests with fresh seeds, ten ti
 		HEADGATE_TEST_SEED=random RAPID_SEED=0 $(GO_ENV) go test -count=1 -shuffle=on -p 1 -timeout 40m $(RANDOM_PACKAGES); \
 	done
 
-test-chaos-long: ## kill random parts for five minutes under load (HEADGATE_CHAOS=20m for longer)
+test-chaos-long: ## run random changes and faults on groups of hosts, with fresh seeds (root; LABS=4 groups, EPISODES=10 for each)
 	@scripts/install-deps.sh gate
 	@$(MAKE) testcluster
-	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(GO_ENV) go test -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/system/chaos
+	HEADGATE_TEST_SEED=$${HEADGATE_TEST_SEED:-random} $(GO_ENV) go test -v -count=1 -timeout 0 -parallel 4 ./test/system/chaos/episodes \
+		-labs $(or $(LABS),4) -episodes $(or $(EPISODES),10)
 
 test-protection-long: testcluster ## test with fresh seeds that protected paths stay protected, for an hour (root; FOR=10m for another time)
 	@scripts/install-deps.sh gate

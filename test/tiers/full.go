@@ -17,6 +17,7 @@ func fullPieces(packages testPackages) []piece {
 		{name: "group", stages: []stage{
 			buildStage("testcluster"),
 			labStage("several hosts", 2, testJobs("test/system/acme test/system/group test/system/peering test/system/chaos test/kit/pebble")...),
+			labStage("random faults", 1, testJobs("test/system/chaos/episodes")...),
 		}},
 		{name: "network", stages: []stage{
 			buildStage("testcluster testflannel"),

@@ -13,6 +13,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -31,6 +32,48 @@ type apiProxy struct {
 	overloaded          atomic.Bool  // if true, every request gets 429
 	throttledCount      atomic.Int64 // the number of 429 responses
 	expiredVersionCount atomic.Int64 // the number of responses that rejected a resourceVersion as too old
+
+	mu       sync.Mutex // guards the fields below
+	rejected string     // a request whose path or field selector contains this text gets 429; "" for none
+	running  map[*http.Request]context.CancelFunc
+}
+
+func (p *apiProxy) setRejected(text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.rejected = text
+}
+
+// The caller holds p.mu.
+func (p *apiProxy) rejects(r *http.Request) bool {
+	return p.rejected != "" && strings.Contains(r.URL.Path+" "+r.URL.Query().Get("fieldSelector"), p.rejected)
+}
+
+func (p *apiProxy) endRejectedWatches() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for r, cancel := range p.running {
+		if p.rejects(r) {
+			cancel()
+		}
+	}
+}
+
+// admit reports whether a request may pass. If so, cancel can end it until forget is called.
+func (p *apiProxy) admit(r *http.Request, cancel context.CancelFunc) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.overloaded.Load() || p.rejects(r) {
+		return false
+	}
+	p.running[r] = cancel
+	return true
+}
+
+func (p *apiProxy) forget(r *http.Request) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.running, r)
 }
 
 func startAPIProxy(t *testing.T, cluster *apiserver.Cluster) *apiProxy {
@@ -40,7 +83,7 @@ func startAPIProxy(t *testing.T, cluster *apiserver.Cluster) *apiProxy {
 	config := rest.AnonymousClientConfig(cluster.Config()) // the forwarded requests carry their own credentials
 	transport, err := rest.TransportFor(config)
 	product.Must(t, err)
-	p := &apiProxy{network: &faultyNetwork{}}
+	p := &apiProxy{network: &faultyNetwork{}, running: map[*http.Request]context.CancelFunc{}}
 	reverseProxy := &httputil.ReverseProxy{
 		Rewrite:        func(r *httputil.ProxyRequest) { r.SetURL(serverURL) },
 		Transport:      transport,
@@ -51,13 +94,16 @@ func startAPIProxy(t *testing.T, cluster *apiserver.Cluster) *apiProxy {
 		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },
 	}
 	p.server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if p.overloaded.Load() {
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		if !p.admit(r, cancel) {
 			p.throttledCount.Add(1)
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, "too many requests", http.StatusTooManyRequests)
 			return
 		}
-		reverseProxy.ServeHTTP(w, r)
+		defer p.forget(r)
+		reverseProxy.ServeHTTP(w, r.WithContext(ctx))
 	}))
 	p.server.EnableHTTP2 = true
 	p.server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)

@@ -52,7 +52,10 @@ func TestChaos(t *testing.T) {
 		scenario{"watch hangs", testWatchHangs},
 		scenario{"too many requests", testTooManyRequests},
 		scenario{"credentials replaced and expired", testCredentialsReplaced})
-	runGroup("random kills", highRate, scenario{"of any part", testRandomKills})
+	runGroup("unread", lowRate,
+		scenario{"restart beside an unread Secret", testRestartBesideUnreadSecret},
+		scenario{"one resource throttled", testOneResourceThrottled},
+		scenario{"API server returns late", testAPIServerReturnsLate})
 	t.Run("files", testStorageFaults)
 }
 

@@ -268,8 +268,6 @@ func (g *gateway) awaitListening() {
 	})
 }
 
-var errNoMaster = errors.New("no master runs")
-
 // pause sleeps. Tests use it where there is no event to wait for, such as before a kill at a random moment.
 func pause(d time.Duration) { time.Sleep(d) }
 
