@@ -45,7 +45,7 @@ func (dp loopKernel) Apply(ctx context.Context, build *compose.Result, withheld 
 	dp.kernel.Set(ctx, desired)
 }
 
-// refreshStoredStreams copies the endpoints of a provisional model into the TCP and UDP services that were stored before the daemon started.
+// refreshStoredStreams copies the endpoints of a provisional build into the stored TCP and UDP services.
 func (dp *dataPlane) refreshStoredStreams(ctx context.Context, provisional *compose.Result) {
 	dp.relay.RefreshStoredPeers(provisional.Model)
 	stored, err := dp.storedServices()

@@ -825,6 +825,8 @@ export interface AdminSource {
   otherApiServers?: string[];
   failedApiServer?: string;
   missingPermissions?: string[];
+  failingWatches?: string[];
+  waitsFor?: string[];
   credential?: AdminCredential;
   caRotated?: boolean;
 }

@@ -14,7 +14,8 @@ func newHTTPClient(config *rest.Config) (*http.Client, error) {
 	if err != nil || config.ExecProvider == nil {
 		return client, err
 	}
-	return &http.Client{Transport: &pluginTransport{next: client.Transport, command: config.ExecProvider.Command}, Timeout: client.Timeout}, nil
+	transport := &pluginTransport{next: client.Transport, command: config.ExecProvider.Command}
+	return &http.Client{Transport: transport, Timeout: client.Timeout}, nil
 }
 
 // pluginTransport abandons a request whose context has ended. client-go runs a credential plugin inside the request, without a timeout,

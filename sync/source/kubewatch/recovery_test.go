@@ -101,7 +101,8 @@ func TestAHangingCredentialPluginIsAFailure(t *testing.T) {
 	hang, plugin := filepath.Join(folder, "hang"), filepath.Join(folder, "plugin")
 	const version = "client.authentication.k8s.io/v1"
 	writeFile(t, plugin, fmt.Sprintf(`while [ -e %s ]; do sleep 0.2; done
-echo '{"apiVersion": %q, "kind": "ExecCredential", "status": {"token": "t", "expirationTimestamp": "2001-01-01T00:00:00Z"}}'`, hang, version))
+echo '{"apiVersion": %q, "kind": "ExecCredential", "status": {"token": "t", "expirationTimestamp": "2001-01-01T00:00:00Z"}}'
+`, hang, version))
 	server := newFakeServer(t)
 	server.StartTLS()
 	source, stop := server.runSource(t, Config{},
