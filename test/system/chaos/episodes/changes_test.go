@@ -100,7 +100,7 @@ func (l *lab) drawChange() func() {
 // handOverAddress deletes an object, and at once creates another one that asks for its address and port.
 func (l *lab) handOverAddress(from, to key) {
 	addresses := l.model.addresses[from]
-	if len(addresses) == 0 {
+	if len(addresses) == 0 || l.model.hasOpenRequest() {
 		return
 	}
 	l.remove(to)
@@ -112,8 +112,10 @@ func (l *lab) put(k key, o *object) {
 	if existing := l.model.current(k); existing != nil { // An edit keeps the address.
 		o = new(*o)
 		o.wants = existing.wants
+	} else if (k.kind == "Gateway" || k.kind == "Service") && l.model.hasOpenRequest() {
+		return // A recreated object may take its former address back, and would leave the request unmet.
 	}
-	l.note("put %s %+v", k, *o)
+	l.note("put %s %s", k, o)
 	l.model.set(k, o)
 	l.cluster.Apply(l.t, render(k, o))
 }

@@ -3,8 +3,10 @@ package episodes
 import (
 	"slices"
 	"syscall"
+	"testing"
 	"time"
 
+	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/seed"
 	"headgate/test/kit/viplab"
@@ -58,13 +60,12 @@ func (l *lab) drawFault() []step {
 }
 
 func (h *host) processFaults(length time.Duration) []fault {
-	t, lan := h.lab.t, h.lab.network.LAN
 	daemon, vip, nginx := []string{h.Name + " daemon"}, []string{h.Name + " vip"}, []string{h.Name + " nginx"}
 	whole := slices.Concat(daemon, vip, nginx, []string{h.Name + " network"})
 	stopDaemon := func(s syscall.Signal) func() { return func() { h.stop("the daemon", h.daemon, s) } }
 	stopVIP := func(s syscall.Signal) func() { return func() { h.stop("the VIP process", h.vip, s); h.cleanUpVIP() } }
 	send := func(command string, s syscall.Signal) func() { return func() { h.signal(command, s) } }
-	cut, heal := func() { lan.Cut(t, h.Namespace, viplab.Interface) }, func() { lan.Heal(t, h.Namespace, viplab.Interface) }
+	cut, heal := h.onLink(h.lab.network.LAN.Cut), h.onLink(h.lab.network.LAN.Heal)
 	reconfigure := func() {
 		h.connections++
 		h.configure()
@@ -74,12 +75,12 @@ func (h *host) processFaults(length time.Duration) []fault {
 			h.startDaemon()
 		}
 	}
-	const daemonCommand = "\x00run\x00--config"
+	daemonCommand := product.Binary() + "\x00run\x00"
 	nothing := func() {}
 	return []fault{
 		{"restart", 6, daemon, stopDaemon(syscall.SIGTERM), h.startDaemon, 0},
 		{"kill", 4, daemon, stopDaemon(syscall.SIGKILL), h.startDaemon, length / 2},
-		{"pause", 2, daemon, send(product.Binary()+daemonCommand, syscall.SIGSTOP), send(product.Binary()+daemonCommand, syscall.SIGCONT), length},
+		{"pause", 2, daemon, send(daemonCommand, syscall.SIGSTOP), send(daemonCommand, syscall.SIGCONT), length},
 		{"restart", 3, vip, stopVIP(syscall.SIGTERM), h.startVIP, 0},
 		{"kill", 3, vip, stopVIP(syscall.SIGKILL), h.startVIP, length / 4},
 		{"kill the master", 2, nginx, send("nginx: master", syscall.SIGKILL), nothing, 0},
@@ -93,6 +94,10 @@ func (h *host) processFaults(length time.Duration) []fault {
 	}
 }
 
+func (h *host) onLink(act func(testing.TB, *netns.Namespace, string)) func() {
+	return func() { act(h.lab.t, h.Namespace, viplab.Interface) }
+}
+
 func (h *host) networkFaults(length time.Duration) []fault {
 	t, lan, network := h.lab.t, h.lab.network.LAN, []string{h.Name + " network"}
 	drop := func(match string) func() {
@@ -104,8 +109,8 @@ func (h *host) networkFaults(length time.Duration) []fault {
 	stopDropping := func() { shell(t, h.Namespace, "nft delete table inet fault") }
 	partner := h.lab.hosts[h.Number%len(h.lab.hosts)]
 	return []fault{
-		{"isolate", 3, network, func() { lan.Cut(t, h.Namespace, viplab.Interface) }, func() { lan.Heal(t, h.Namespace, viplab.Interface) }, length},
-		{"unplug", 3, network, func() { lan.Unplug(t, h.Namespace, viplab.Interface) }, func() { lan.Plug(t, h.Namespace, viplab.Interface) }, length},
+		{"isolate", 3, network, h.onLink(lan.Cut), h.onLink(lan.Heal), length},
+		{"unplug", 3, network, h.onLink(lan.Unplug), h.onLink(lan.Plug), length},
 		{"lose 30 % of the packets", 2, network, drop("numgen random mod 10 < 3"), stopDropping, length},
 		{"hear nothing from " + partner.Name, 2, network, drop("ip saddr " + partner.Address().String()), stopDropping, length},
 		{"hear nothing from the API server", 3, network, drop("tcp sport 6443"), stopDropping, length},
@@ -115,6 +120,8 @@ func (h *host) networkFaults(length time.Duration) []fault {
 func (l *lab) apiFaults(h *host, length time.Duration) []fault {
 	api, reopen := l.api, func() { l.api.open(l.t) }
 	delay := func(d time.Duration) func() { return func() { api.delay.Store(int64(d)) } }
+	kill, resume := func() { api.close(); l.cluster.Kill(l.t) }, func() { reopen(); l.cluster.Resume(l.t) }
+	answerAtOnce := func() { api.delayByName.Store(0) }
 	slowRestart := func() {
 		api.delayByName.Store(int64(3*time.Second + length/2))
 		h.stop("the daemon", h.daemon, syscall.SIGTERM)
@@ -122,9 +129,9 @@ func (l *lab) apiFaults(h *host, length time.Duration) []fault {
 	}
 	return []fault{
 		{"slow", 5, []string{front}, delay(length / 2), delay(0), 2 * length},
-		{"restart beside slow reads by name", 4, []string{front, h.Name + " daemon"}, slowRestart, func() { api.delayByName.Store(0) }, 15 * time.Second},
+		{"restart beside slow reads by name", 8, []string{front, h.Name + " daemon"}, slowRestart, answerAtOnce, 15 * time.Second},
 		{"refuse", 4, []string{front}, api.close, reopen, length},
 		{"stay away", 1, []string{front}, api.close, reopen, time.Minute + 6*length},
-		{"restart", 1, []string{front, etcd}, func() { api.close(); l.cluster.Kill(l.t) }, func() { reopen(); l.cluster.Resume(l.t) }, length / 4},
+		{"restart", 1, []string{front, etcd}, kill, resume, length / 4},
 	}
 }

@@ -47,6 +47,14 @@ type object struct {
 	wants       netip.Addr // the address that a Gateway or Service asks for
 }
 
+func (o *object) String() string {
+	if o == nil {
+		return "missing"
+	}
+	return fmt.Sprintf("{app: %q, check: %q, password: %q, internal: %t, reload: %t, port: %d, relay: %t, wants: %s}",
+		o.app, o.check, o.password, o.isInternal, o.needsReload, o.port, o.usesRelay, o.wants)
+}
+
 const extraGatewayPort = 8081
 
 // model has the objects, and their earlier versions since the group last settled. nil stands for a missing object.
@@ -78,6 +86,16 @@ func (m *model) set(k key, o *object) {
 	}
 }
 
+// hasOpenRequest reports whether an object asks for an address that its status does not have yet.
+func (m *model) hasOpenRequest() bool {
+	for k := range m.versions {
+		if o := m.current(k); o != nil && o.wants.IsValid() && len(m.addresses[k]) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
 func (m *model) forgetHistory() {
 	for k := range m.versions {
 		m.versions[k] = []*object{m.current(k)}
@@ -91,7 +109,7 @@ func (m *model) String() string {
 	for k, versions := range m.versions {
 		line := fmt.Sprint(k, " at ", m.atStart[k], ", then at ", m.addresses[k], ":")
 		for _, o := range versions {
-			line += fmt.Sprintf("\n\t%+v", o)
+			line += "\n\t" + o.String()
 		}
 		lines = append(lines, line+"\n")
 	}
@@ -136,7 +154,7 @@ func poolOutcome(v view, r request, owner key) string {
 		return noAnswer
 	case owner.kind == "Service" && port == o.port:
 		return owner.namespace + "/" + owner.name
-	case owner.kind == "Service" || !(port == 80 || port == extraGatewayPort && o.needsReload):
+	case owner.kind == "Service" || (port != 80 && (port != extraGatewayPort || !o.needsReload)):
 		return noAnswer
 	}
 	if route := v(routeOf(owner.namespace)); route != nil && r.site == "route" && r.namespace == owner.namespace {
