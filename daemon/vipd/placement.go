@@ -106,6 +106,7 @@ type placement struct {
 	reserved              map[netip.Addr]string // addresses that no service may use, with the reason
 	edgeAddresses         map[netip.Addr]bool   // all addresses of the edge hosts, including shared addresses
 
+	ingressPorts []uint16   // the ports of the configured listeners
 	controlPlane netip.Addr // the VIP of the Kubernetes API, or zero
 }
 
@@ -115,6 +116,9 @@ func newPlacement(c config.Config, bgpPlan bgpconfig.Plan, host hostNetwork, int
 		network: &nat.Network{Links: host.links}, bgpPlan: bgpPlan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
 		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, reserved: map[netip.Addr]string{},
 		edgeAddresses: map[netip.Addr]bool{},
+	}
+	for _, listener := range slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS) {
+		p.ingressPorts = append(p.ingressPorts, listener.Port())
 	}
 	vipSubnets := p.addConfiguredVIPs(c, host)
 	host.Networks = slices.Concat(host.Networks, vipSubnets) // From here on, the subnets of the VIPs count as the host's subnets.

@@ -87,6 +87,9 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 		return false
 	}
 	service := ss.serviceOf(f)
+	if ss.outlivesItsGateway(f, service) {
+		return true
+	}
 	if createdByOurRules := f.HasHeadgateMark; !createdByOurRules {
 		return ss.bypassesService(f, service)
 	}
@@ -101,6 +104,14 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 	// their endpoint was removed.
 	canRebalance := f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent
 	return canRebalance && !service.KeepsFlowsTo(f.Backend)
+}
+
+// outlivesItsGateway reports whether nginx has accepted a connection while its address belonged to a Gateway, and a Service has the address
+// and port now. nginx would serve the Ingresses on that connection.
+func (ss *serviceState) outlivesItsGateway(f conntrack.Flow, service *forward.Service) bool {
+	usesNAT := service != nil && !service.Local && service.Direct == nil
+	endsInNginx := f.Protocol == unix.IPPROTO_TCP && f.Backend == f.Service && slices.Contains(ss.ingressPorts, f.Service.Port())
+	return usesNAT && endsInNginx && slices.Contains(ss.network.Pooled, f.Service.Addr())
 }
 
 // bypassesService reports whether a UDP client began to send before its service existed. The kernel then tracked the flow without NAT,

@@ -10,6 +10,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/vip/conntrack"
+	"headgate/vip/nat"
 )
 
 func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
@@ -18,6 +19,7 @@ func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 		hostAddress      = netip.MustParseAddrPort("192.0.2.2:40000")
 		forwarded        = netip.MustParseAddrPort("192.0.2.10:53")
 		local            = netip.MustParseAddrPort("192.0.2.10:443")
+		formerGateway    = netip.MustParseAddrPort("192.0.2.10:80")
 		removedPort      = netip.MustParseAddrPort("192.0.2.10:25")
 		removedVIP       = netip.MustParseAddrPort("192.0.2.11:53")
 		pod              = netip.MustParseAddrPort("10.244.1.2:53")
@@ -33,6 +35,8 @@ func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 			Peers: []forward.Peer{{Address: pod}}, BypassedNodePorts: []netip.AddrPort{bypassedNodePort},
 		}
 	}
+	state.ingressPorts, state.network = []uint16{formerGateway.Port()}, &nat.Network{Pooled: []netip.Addr{formerGateway.Addr()}}
+	state.services[forward.Key{Address: formerGateway, Transport: model.TCP}] = &forward.Service{Peers: []forward.Peer{{Address: pod}}}
 	tcp := func(tcpState uint8, service, source, backend netip.AddrPort) conntrack.Flow {
 		key := conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: client, Service: service}
 		return conntrack.Flow{Key: key, State: tcpState, Source: source, Backend: backend, HasHeadgateMark: true}
@@ -59,6 +63,8 @@ func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 		"to an address that is not the edge's":       {tcp(conntrack.Established, removedVIP, hostAddress, pod), false},
 		"UDP from before its service existed":        {unmarked(unix.IPPROTO_UDP, client, forwarded, forwarded), true},
 		"TCP from before its service existed":        {unmarked(unix.IPPROTO_TCP, client, forwarded, forwarded), false},
+		"to nginx, at a former address of a Gateway": {unmarked(unix.IPPROTO_TCP, client, formerGateway, formerGateway), true},
+		"to a pod, at a former address of a Gateway": {tcp(conntrack.Established, formerGateway, formerGateway, pod), false},
 		"UDP to a process on this host":              {unmarked(unix.IPPROTO_UDP, client, local, local), false},
 		"UDP to a port without a service":            {unmarked(unix.IPPROTO_UDP, client, removedPort, removedPort), false},
 		"UDP that another program has translated":    {unmarked(unix.IPPROTO_UDP, client, forwarded, pod), false},
