@@ -80,7 +80,7 @@ type clientKey struct {
 
 // hash returns false if the peers take turns. A UDP session is hashed because it begins anew on another edge host when its address moves,
 // and must reach the same peer from there.
-func (c clientKey) hash(hasAffinity bool) (hash uint64, isHashed bool) { //nolint:revive // affinity is data, and no mode of the caller
+func (c clientKey) hash(hasAffinity bool) (hash uint64, isHashed bool) {
 	switch {
 	case hasAffinity:
 		return hashOf(c.ip.AsSlice()), true
