@@ -129,9 +129,9 @@ const (
 // view returns one version of each object.
 type view func(key) *object
 
-// ingressOutcome says what a request gets on an address of the Ingresses.
+// ingressOutcome says what a request gets on an address of the Ingresses. A class in headgate.yaml needs no IngressClass.
 func ingressOutcome(v view, r request) string {
-	if r.site != "web" || (r.toInternalVIP && v(internalClass()) == nil) {
+	if r.site != "web" {
 		return notFound
 	}
 	names := []string{"root"}
@@ -250,7 +250,7 @@ func (m *model) allowedOutcomes(r request) []string {
 
 // mayLackSecret reports whether a request's route may have just begun to need its Secret. It fails closed if that takes long to read.
 func (m *model) mayLackSecret(r request) bool {
-	parts := []key{ingressOf(r.namespace, "root"), ingressOf(r.namespace, "admin"), policyOf(r.namespace), internalClass()}
+	parts := []key{ingressOf(r.namespace, "root"), ingressOf(r.namespace, "admin"), policyOf(r.namespace)}
 	if r.toPool {
 		parts = []key{routeOf(r.namespace), gatewayOf(r.namespace), policyOf(r.namespace)}
 	}
