@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -86,6 +87,36 @@ func arpIgnoreRule(iface string) sysctlRule {
 	}
 }
 
+func arpAnnounceRule(iface string) sysctlRule {
+	return sysctlRule{
+		path: confDir + iface + "/arp_announce", globalPath: globalConfDir + "arp_announce", want: "2", acceptable: []string{"2"},
+		consequence: "else a VIP becomes the sender of ARP requests",
+	}
+}
+
+// InterfacesThatRevealLoopback lists the interfaces that answer ARP for the addresses of the loopback interface, and those that may use
+// such an address as the sender of a request.
+func InterfacesThatRevealLoopback() (answering, announcing []string, err error) {
+	links, err := net.Interfaces()
+	for _, l := range links {
+		if l.Flags&net.FlagBroadcast == 0 { // The other interfaces do not use ARP.
+			continue
+		}
+		if arpIgnoreRule(l.Name).isViolated() {
+			answering = append(answering, l.Name)
+		}
+		if arpAnnounceRule(l.Name).isViolated() {
+			announcing = append(announcing, l.Name)
+		}
+	}
+	return answering, announcing, err
+}
+
+func (r sysctlRule) isViolated() bool {
+	value, err := r.effectiveValue()
+	return err == nil && !slices.Contains(r.acceptable, value)
+}
+
 func (r sysctlRule) hasStricterValue() bool {
 	value, err := r.effectiveValue()
 	return err == nil && value != r.want && slices.Contains(r.acceptable, value)
@@ -94,10 +125,7 @@ func (r sysctlRule) hasStricterValue() bool {
 func sysctlRules(iface string) []sysctlRule {
 	return []sysctlRule{
 		arpIgnoreRule(iface),
-		{
-			path: confDir + iface + "/arp_announce", globalPath: globalConfDir + "arp_announce", want: "2", acceptable: []string{"2"},
-			consequence: "else a VIP becomes the sender of ARP requests",
-		},
+		arpAnnounceRule(iface),
 		{
 			path: confDir + iface + "/promote_secondaries", globalPath: globalConfDir + "promote_secondaries", want: "1", acceptable: []string{"1"},
 			consequence: "else a VIP that goes takes other addresses of its network along",

@@ -40,6 +40,7 @@ const (
 type Link struct {
 	log       *slog.Logger
 	socket    *ether.Socket
+	ownPorts  *ownPorts // belongs to the goroutine that reads the socket
 	tracker   *addrconflict.Tracker
 	closed    chan struct{}
 	closeOnce sync.Once
@@ -53,7 +54,11 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Link{log: log.With("iface", iface), socket: socket, tracker: addrconflict.Open(), closed: make(chan struct{})}
+	ports, err := openOwnPorts()
+	if err != nil {
+		return nil, errors.Join(err, socket.Close())
+	}
+	l := &Link{log: log.With("iface", iface), socket: socket, ownPorts: ports, tracker: addrconflict.Open(), closed: make(chan struct{})}
 	l.reader.Go(l.listen)
 	return l, nil
 }
@@ -65,6 +70,7 @@ func (l *Link) Close() error {
 		close(l.closed)
 		err = l.socket.Close()
 		l.reader.Wait()
+		l.ownPorts.close()
 		l.tracker.Close()
 	})
 	return err
@@ -106,7 +112,7 @@ func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, boo
 func (l *Link) Watch(vips []netip.Addr) { l.tracker.Watch(vips) }
 
 // Conflicts returns a channel with the latest conflict for each watched VIP. A conflict is any ARP packet that has the VIP as its
-// sender address and comes from another hardware address (RFC 5227 section 2.4). The caller need not read the channel.
+// sender address and comes from another machine (RFC 5227 section 2.4). The caller need not read the channel.
 func (l *Link) Conflicts() <-chan Conflict { return l.tracker.Conflicts() }
 
 func (l *Link) Ignore(macs []string) { l.tracker.Ignore(macs) }
@@ -158,7 +164,7 @@ func (l *Link) listen() {
 			l.log.Debug("heard a claim on an interface that has gone", "vip", ip.String(), "err", err)
 			continue
 		}
-		if senderMAC.String() != localMAC.String() {
+		if senderMAC.String() != localMAC.String() && !l.ownPorts.has(senderMAC, time.Now()) {
 			l.tracker.RecordForeignSender(ip, senderMAC)
 		}
 	}

@@ -432,3 +432,39 @@ func TestProbeThroughMacvlan(t *testing.T) {
 		t.Errorf("answered through a macvlan by %s", got)
 	}
 }
+
+// By default, Linux answers ARP for a local address on every interface. A second port on the same network is not another machine.
+func TestASecondPortOfTheHostIsNoRival(t *testing.T) {
+	l := newLab(t)
+	l.lan.Join(t, l.local, "eth1")
+	l.local.AddAddress(t, "lo", netip.PrefixFrom(vip, 32))
+	link := openLink(t, l.local)
+	link.Watch([]netip.Addr{vip})
+	if responder, found, err := link.Probe(t.Context(), vip); found || err != nil {
+		t.Errorf("%s answers, and eth1 has %s: %v", responder, l.local.HardwareAddr(t, "eth1"), err)
+	}
+	assertNoConflict(t, link)
+
+	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
+	if got, want := probeForOwner(t, link, vip), l.rival.HardwareAddr(t, iface).String(); got != want {
+		t.Errorf("%s answers, want the rival %s", got, want)
+	}
+}
+
+// With keepalived's use_vmac, the master and the backups all have an interface with the same MAC address.
+func TestAVirtualRouterIsARivalEvenIfTheHostHasItsMAC(t *testing.T) {
+	const virtualMAC = "00:00:5e:00:01:33"
+	l := newLab(t)
+	for n, script := range map[*netns.Namespace]string{
+		l.local: "ip link add vrrp.51 address " + virtualMAC + " up type veth",
+		l.rival: "ip link set eth0 address " + virtualMAC,
+	} {
+		if out, err := n.Shell(script); err != nil {
+			t.Fatal(err, out)
+		}
+	}
+	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
+	if got := probeForOwner(t, openLink(t, l.local), vip); got != virtualMAC {
+		t.Errorf("%s answers, want %s", got, virtualMAC)
+	}
+}

@@ -7,7 +7,7 @@
 // socket, because it still has the VIP. If several hosts may have the connection, they form a [Ring].
 //
 // The old owner must not attract the VIP's traffic. So it neither replies to ARP for the VIP (arp_ignore), nor uses the VIP in ARP requests
-// (arp_announce). IPv6 behaves like this by default.
+// (arp_announce). On its other interfaces, nftables rules do the same. IPv6 behaves like this by default.
 //
 // The hosts must be on one Ethernet segment. nginx must listen on the wildcard address: if it listened on the VIP itself, the rule would
 // mistake the listening socket for a connection. nftables needs the socket and dup expressions, and the new owner's firewall must let
@@ -63,6 +63,7 @@ type Drainer struct {
 
 	mu                sync.Mutex // guards the fields below
 	nftSocket         socket
+	arpFilter         arpFilter
 	loopbackDeadlines map[netip.Addr]time.Time
 	// The nftables rules learn which VIPs are kept from a set named "kept". keptElementExpiries says when each element of that set expires.
 	// That is later than the VIP's loopback deadline, so that a longer deadline rarely needs a change in nftables.
@@ -396,8 +397,16 @@ func (d *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 			d.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
 	}
+	d.hideOnOtherPorts()
 	d.wakeUp()
 	return errors.Join(arpErr, d.loopbackAddresses.Add(addresses))
+}
+
+// A failure is only logged, because most hosts have no second port on the VIPs' network.
+func (d *Drainer) hideOnOtherPorts() {
+	if err := d.arpFilter.update(d.loopbackDeadlines); err != nil {
+		d.log.Warn("a second port may answer ARP for a VIP that has moved away: set net.ipv4.conf.all.arp_ignore=1", "err", err)
+	}
 }
 
 func (d *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
@@ -450,7 +459,7 @@ func (d *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
 	return d.rewriteTable(fam, d.activeTargets(fam))
 }
 
-// silenceARP makes sure that no interface answers ARP for an address of the loopback.
+// silenceARP makes sure that no interface of a VIP answers ARP for an address of the loopback.
 func (d *Drainer) silenceARP(vips []netip.Addr) error {
 	if !slices.ContainsFunc(vips, func(vip netip.Addr) bool { return vip.Unmap().Is4() }) {
 		return nil
@@ -534,6 +543,7 @@ func (d *Drainer) Sweep() error {
 
 func (d *Drainer) sweep() error {
 	errs := []error{d.syncLoopback()}
+	d.hideOnOtherPorts()
 	now := time.Now()
 	maps.DeleteFunc(d.targetsByVIP, func(_ netip.Addr, t target) bool { return !t.until.After(now) })
 	for _, fam := range families() {
