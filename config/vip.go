@@ -24,7 +24,7 @@ type Gossip struct {
 	Host string `mapstructure:"host" values:"name" example:"edge1" change:"restart of headgate-vip" show:"plain"`
 
 	// Address for gossip, over TCP and UDP. With 0.0.0.0 or [::], this host advertises the local address from which it reaches the first
-	// entry of gossip.members.
+	// entry of gossip.members that is not on loopback.
 	Listen netip.AddrPort `mapstructure:"listen" default:"0.0.0.0:7946" values:"address:port" example:"10.0.0.11:7946" change:"restart of headgate-vip" show:"plain"`
 
 	// The hosts of the group. The list may include this host, so that all hosts can have the same list. Empty: there are no other hosts.

@@ -20,10 +20,11 @@ type Paths struct {
 	KernelSettings string // the kernel settings that were changed in order to forward Services
 
 	// The following files are in the state directory, so they survive a reboot.
-	Keyring  string // the gossip keys after a key rotation
-	Members  string // the gossip addresses of all hosts that have ever been in the group
-	Routes   string // the routes to pods
-	Services string // the TCP and UDP Services
+	Keyring    string // the gossip keys after a key rotation
+	Members    string // the gossip addresses of all hosts that have ever been in the group
+	Interfaces string // the interfaces of VIPs that have had an address of their own
+	Routes     string // the routes to pods
+	Services   string // the TCP and UDP Services
 }
 
 // PathsOf returns the paths for a configuration.
@@ -35,6 +36,6 @@ func PathsOf(c config.Config) Paths {
 		KeepVIPsMarker: filepath.Join(dir, "keep"), Drained: filepath.Join(dir, "drained"), Loopback: filepath.Join(dir, "loopback.json"),
 		Keyring: filepath.Join(c.StateDir, "gossip.keyring"), Routes: filepath.Join(c.StateDir, "routes.jsonl"),
 		Services: filepath.Join(c.StateDir, "services.jsonl"), KernelSettings: filepath.Join(dir, "settings.json"),
-		Members: filepath.Join(c.StateDir, "gossip-members.json"),
+		Members: filepath.Join(c.StateDir, "gossip-members.json"), Interfaces: filepath.Join(c.StateDir, "interfaces.json"),
 	}
 }

@@ -3,6 +3,7 @@ package vipd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 
 	"headgate/api/vipclient"
@@ -10,10 +11,8 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// ErrStartOver is returned by Run if the process was started without virtual IPs, and the configuration has gained some since. The caller
-// must then create a new Process. That does not disturb traffic: there are no addresses to hand over, and the IP routes and forwarding
-// rules stay in the kernel.
-var ErrStartOver = errors.New("the configuration has addresses to share now")
+// ErrStartOver is wrapped by the error of Run if the caller must create a new Process. The IP routes and forwarding rules stay in the kernel.
+var ErrStartOver = errors.New("start over")
 
 func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
 	alreadyManagesVIPs := p.speaker != nil
@@ -31,6 +30,6 @@ func (p *Process) awaitStartOver(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	case <-p.firstVIPConfigured:
-		return ErrStartOver
+		return fmt.Errorf("%w: the configuration has addresses to share now", ErrStartOver)
 	}
 }

@@ -29,29 +29,34 @@ type kernel struct {
 	log                *slog.Logger
 	markerExists       bool
 
-	hasIPv4VIPs map[string]bool
+	interfacesFile string
+	applySysctls   func(interfaces []string) []string
 
+	// The maps are keyed by interface name.
+	hasIPv4VIPs map[string]bool
+	linkIndexes map[string]int
 	// A /32 VIP brings no route to its subnet. It is "unreachable" unless the host has such a route for another reason, for example from an
-	// address of its own. The remaining fields track that fault. The maps are keyed by interface name.
+	// address of its own. All VIPs of a bare interface are unreachable.
 	slash32VIPs        map[string]netip.Addr       // for each interface with /32 VIPs, one of these VIPs
 	unreachableReasons map[string]string           // the most recently logged reason why the interface's VIPs are unreachable
 	unreachableStates  map[string]unreachableState // tracks the grace period before an interface counts as unreachable
 	recheckTimer       *time.Timer                 // makes the speaker check the unreachable interfaces again
 }
 
-func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, log *slog.Logger) *kernel {
+func openKernel(paths vipclient.Paths, vips []config.VIPGroup, applySysctls func([]string) []string, log *slog.Logger) (*kernel, error) {
 	k := &kernel{
-		addresses: addresses, keepVIPsMarkerFile: markerFile, longLifetime: longLifetime, log: log,
-		hasIPv4VIPs: map[string]bool{}, slash32VIPs: map[string]netip.Addr{}, unreachableReasons: map[string]string{},
-		unreachableStates: map[string]unreachableState{},
-		recheckTimer:      time.AfterFunc(unreachableRecheckInterval, addresses.Recheck),
+		keepVIPsMarkerFile: paths.KeepVIPsMarker, longLifetime: longLifetime, log: log,
+		interfacesFile: paths.Interfaces, applySysctls: applySysctls,
+		hasIPv4VIPs: map[string]bool{}, linkIndexes: map[string]int{}, slash32VIPs: map[string]netip.Addr{},
+		unreachableReasons: map[string]string{}, unreachableStates: map[string]unreachableState{},
 	}
-	k.recheckTimer.Stop()
+	var all []netip.Addr
 	for _, g := range vips {
 		for _, text := range g.Addresses {
-			p, err := config.ParseVIP(text)
-			if err != nil || p.Addr().Is6() {
-				continue // The two maps below concern only IPv4. err is always nil, because the configuration has been validated.
+			p, _ := config.ParseVIP(text) // The configuration has been validated.
+			all = append(all, p.Addr())
+			if !p.Addr().Is4() {
+				continue
 			}
 			k.hasIPv4VIPs[g.Interface] = true
 			if p.IsSingleIP() {
@@ -59,7 +64,16 @@ func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, l
 			}
 		}
 	}
-	return k
+	var err error
+	k.addresses, err = addr.New(addr.Config{
+		StateFile: paths.Addresses, InterfacesFile: paths.Interfaces, VIPs: all, Log: log.With("component", "addr"),
+	})
+	if err != nil {
+		return nil, err
+	}
+	k.recheckTimer = time.AfterFunc(unreachableRecheckInterval, k.addresses.Recheck)
+	k.recheckTimer.Stop()
+	return k, nil
 }
 
 // prepareInterfaces makes sure that the interfaces with IPv4 VIPs keep their routes when those VIPs are removed.
@@ -120,29 +134,53 @@ func (k *kernel) Link(name string) (speaker.Link, error) {
 	if err != nil {
 		return speaker.Link{}, fmt.Errorf("read interface: %w", err)
 	}
+	// A bridge, a bond or a VLAN may appear after this process has started, and its manager may create it anew.
+	if k.linkIndexes[name] != l.Index {
+		k.linkIndexes[name] = l.Index
+		k.applySysctls([]string{name})
+	}
 	link := speaker.Link{Up: l.Up, HardwareAddr: l.HardwareAddr}
-	if vip, hasSlash32 := k.slash32VIPs[name]; hasSlash32 && link.Up {
-		link.UnreachableReason = k.unreachableReason(name, vip)
+	isBare, err := k.addresses.IsBare(name)
+	if err != nil {
+		k.log.Debug("it is not known whether the interface has its own address", "iface", name, "err", err)
+	}
+	switch {
+	case !link.Up:
+	case isBare:
+		link.BareReason = k.afterGracePeriod(name, fmt.Sprintf("%[1]s has lost its own address, and gets no VIP until that is back; "+
+			"if %[1]s is meant to have only VIPs, run 'rm %s && systemctl restart headgate-vip'", name, k.interfacesFile))
+	default:
+		link.UnreachableReason = k.afterGracePeriod(name, k.unreachableReason(name))
 	}
 	return link, nil
 }
 
-// unreachableRecheckInterval is how often an unreachable interface is polled, because no event reports that it has received an address.
+// unreachableRecheckInterval is how often an unreachable interface is polled, because no event reports that it has received a route.
 const unreachableRecheckInterval = time.Second
 
 // A /32 VIP is unreachable if the host has no address of its own in the VIP's subnet, because the kernel then has no route for the
 // responses.
-func (k *kernel) unreachableReason(name string, vip netip.Addr) string {
+func (k *kernel) unreachableReason(name string) string {
+	vip, hasSlash32 := k.slash32VIPs[name]
+	if !hasSlash32 {
+		return ""
+	}
 	why, err := k.addresses.UnreachableReason(name, vip)
 	if err != nil {
 		k.log.Debug("it is not known whether VIPs can answer", "iface", name, "err", err)
 	}
 	if why != "" {
 		why += fmt.Sprintf(": give it an address of that network, or write the VIP with the length of its prefix, such as %s/24", vip)
+	}
+	return why
+}
+
+// afterGracePeriod hides a fault for its first 2 s, so that a reconfiguration of the interface causes no failover.
+func (k *kernel) afterGracePeriod(name, why string) string {
+	isUnreachable := why != ""
+	if isUnreachable {
 		k.recheckTimer.Reset(unreachableRecheckInterval)
 	}
-	// Tolerate the fault for a grace period of 2 s, so that a reconfiguration of the interface causes no failover.
-	isUnreachable := why != ""
 	state := k.unreachableStates[name].next(isUnreachable, time.Now())
 	k.unreachableStates[name] = state
 	if state.inGracePeriod {
@@ -153,9 +191,9 @@ func (k *kernel) unreachableReason(name string, vip netip.Addr) string {
 	}
 	k.unreachableReasons[name] = why
 	if why == "" {
-		k.log.Info("IPv4 VIPs can answer from an interface again", "iface", name)
+		k.log.Info("VIPs can answer from an interface again", "iface", name)
 	} else {
-		k.log.Warn("IPv4 VIPs cannot answer from an interface", "iface", name, "why", why)
+		k.log.Warn("VIPs cannot answer from an interface", "iface", name, "why", why)
 	}
 	return why
 }

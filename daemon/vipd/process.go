@@ -112,8 +112,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.metrics = newMetricsPort(p.config.VIP.MetricsListen, p.status, p.log)
 	onLink := p.config.OnLinkVIPs()
 	p.sysctlFaults = p.applySysctls(onLink.Interfaces())
-	addresses, err := addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr")})
-	if err != nil {
+	if p.kernel, err = openKernel(p.paths, onLink.All(), p.applySysctls, p.log); err != nil {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"))
@@ -126,7 +125,6 @@ func (p *Process) open(ctx context.Context) error {
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
 	p.drainer = newDrainer(p.config, p.host, p.paths.FormerVIPs, p.log.With("component", "flows"))
 	p.openFloatingIPs()
-	p.kernel = newKernel(addresses, p.paths.KeepVIPsMarker, onLink.All(), p.log)
 	if err := p.openMembers(); err != nil { //nolint:contextcheck // this only opens ports, and needs no context
 		return err
 	}
@@ -277,7 +275,8 @@ func (p *Process) onConflictWon(vip string) {
 //  3. The socket and the metrics stop (socketCtx).
 func (p *Process) Run(ctx context.Context) error {
 	g, speakerCtx := errgroup.WithContext(ctx)
-	partsCtx, stopParts := context.WithCancel(context.WithoutCancel(ctx))
+	partsCtx, cancelParts := context.WithCancelCause(context.WithoutCancel(ctx))
+	stopParts := func() { cancelParts(context.Cause(speakerCtx)) }
 	socketCtx, stopSocket := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopSocket()
 	parts := []func(context.Context) error{p.routes.Run, p.services.run}
@@ -286,6 +285,7 @@ func (p *Process) Run(ctx context.Context) error {
 	} else {
 		shutdown.StartStage(speakerCtx, g, stopParts, p.runSpeaker)
 		parts = append(parts,
+			p.awaitBetterAddress,
 			p.routers.sessions.Run, p.routers.run, p.routers.loopback.run, p.rehash.run,
 			p.grader.run, p.runProxyCheck,
 			p.hooks.run, p.drainer.run,

@@ -33,7 +33,7 @@ type Config struct {
 	// Host is the unique name of this host, with the same syntax as Cluster.
 	Host string
 	// Bind is the address to listen on, for TCP and UDP. Other hosts cannot connect to 0.0.0.0 or ::, so with such an IP this host advertises
-	// the source address of its route to the first peer. With port 0, which tests use, the kernel chooses the port.
+	// the source address of its route to the first peer that is not on loopback. With port 0, which tests use, the kernel chooses the port.
 	Bind netip.AddrPort
 	// Advertise is the address under which other hosts reach this host, for example behind NAT. It defaults to Bind.
 	Advertise netip.AddrPort
@@ -162,6 +162,7 @@ type Gossip struct {
 	instance       uint64 // a random number that tells two processes with one name apart
 	started        time.Time
 	address        netip.AddrPort // advertised to the others
+	addressQuality sourceQuality
 	memberlist     *memberlist.Memberlist
 	encryptionKeys *memberlist.Keyring
 	secretRing     atomic.Pointer[keyring]
@@ -233,7 +234,7 @@ func (g *Gossip) open() error {
 	}
 	conf := g.memberlistConfig(t)
 	conf.Logger = logger
-	g.address, err = g.advertisedAddress(context.Background(), t) //nolint:forbidigo // New has no context, and the call has a timeout
+	err = g.chooseAddress(context.Background(), uint16(t.GetAutoBindPort())) //nolint:forbidigo // New has no context, and lookups time out
 	if err != nil {
 		return errors.Join(err, t.Shutdown())
 	}
@@ -278,34 +279,6 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.Conflict = d
 	conf.Ping = d
 	return conf
-}
-
-func (g *Gossip) advertisedAddress(ctx context.Context, t *transport) (netip.AddrPort, error) {
-	if g.cfg.Advertise.IsValid() {
-		return g.cfg.Advertise, nil
-	}
-	port := uint16(t.GetAutoBindPort())
-	if ip := g.cfg.Bind.Addr(); !ip.IsUnspecified() {
-		return netip.AddrPortFrom(ip, port), nil
-	}
-	for _, p := range g.cfg.Peers {
-		host, peerPort, err := splitPeer(p, port)
-		if err != nil {
-			continue // cannot happen, because the configuration was validated
-		}
-		// Connecting a UDP socket sends no packet, but reveals the source address of the route to the peer.
-		dialer := net.Dialer{Timeout: lookupTimeout}
-		peerAddress := net.JoinHostPort(host, strconv.Itoa(int(peerPort)))
-		conn, err := dialer.DialContext(ctx, "udp", peerAddress)
-		if err != nil {
-			continue
-		}
-		ip := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
-		_ = conn.Close() // nothing was sent
-		return netip.AddrPortFrom(ip, port), nil
-	}
-	return netip.AddrPort{}, fmt.Errorf("bind %s: no member shows which address of this host the others reach: write the address instead",
-		g.cfg.Bind)
 }
 
 func (g *Gossip) Address() netip.AddrPort { return g.address }

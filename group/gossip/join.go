@@ -42,7 +42,8 @@ func (g *Gossip) missingPeers(ctx context.Context) []netip.AddrPort {
 	var list []netip.AddrPort
 	for _, p := range g.cfg.Peers {
 		for _, address := range g.resolve(ctx, p) {
-			if !seen[address] {
+			isOwnName := address.Addr().IsLoopback() && !g.address.Addr().IsLoopback() && address.Port() == g.address.Port()
+			if !seen[address] && !isOwnName {
 				seen[address] = true
 				list = append(list, address)
 			}
@@ -56,15 +57,7 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 	if err != nil {
 		return nil // cannot happen, because the configuration was validated
 	}
-	if ip, err := netip.ParseAddr(host); err == nil {
-		return []netip.AddrPort{netip.AddrPortFrom(ip, port)}
-	}
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	ips, err := g.cfg.Lookup(ctx, host)
-	if err == nil && len(ips) == 0 {
-		err = errors.New("the name has no address")
-	}
+	ips, err := g.lookUp(ctx, host)
 	if err != nil {
 		g.conditions.record(Unresolved, peer, "look up the host: "+err.Error())
 		return nil
@@ -75,6 +68,19 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 		list = append(list, netip.AddrPortFrom(ip.Unmap(), port))
 	}
 	return list
+}
+
+func (g *Gossip) lookUp(ctx context.Context, host string) ([]netip.Addr, error) {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{ip}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	ips, err := g.cfg.Lookup(ctx, host)
+	if err == nil && len(ips) == 0 {
+		err = errors.New("the name has no address")
+	}
+	return ips, err
 }
 
 // join tries to join one peer. It first sends a hello request, for two reasons: the response explains why a join cannot work, such as

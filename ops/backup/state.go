@@ -32,6 +32,8 @@ func stateFolderOf(c config.Config) stateFolder {
 		paths.ServedCluster, inStateDir("clusters/endpoints"), paths.HomeCopy,
 		paths.Quarantine,
 	}
+	// Another machine may have an interface of the same name that is meant to have no address.
+	rebuilt = append(rebuilt, vipPaths.Interfaces)
 	// These are the last good copies of the nginx directives, the plugins and headgate.yaml. The daemon's unprivileged user writes them, so
 	// they are not trusted. A restored host uses the originals instead, which root owns.
 	lastGoodCode := []string{paths.Includes, inStateDir(pluginCopies), assemble.AcceptedConfigFile(c.StateDir)}

@@ -215,7 +215,8 @@ func (r *checker) resolvePeers(ctx context.Context) (list []peer, unresolved map
 			unresolved[name] = err
 		}
 		for _, a := range addresses {
-			if _, isLocal := local[a.Unmap()]; !isLocal {
+			isOwnName := a.IsLoopback() && port == r.Config.Gossip.Listen.Port() && host != a.String() // Debian maps it to 127.0.1.1.
+			if _, isLocal := local[a.Unmap()]; !isLocal && !isOwnName {
 				list = append(list, peer{name: name, address: netip.AddrPortFrom(a.Unmap(), port)})
 			}
 		}

@@ -43,7 +43,11 @@ func (a Address) String() string {
 type Config struct {
 	// StateFile records the owned addresses. Its folder must exist. A tmpfs is best, because the file is synced before each addition.
 	StateFile string
-	Log       *slog.Logger // required
+	// InterfacesFile lists the interfaces that have had an address of the host's own, and must survive a reboot. Run writes it. Without it,
+	// no interface counts as bare.
+	InterfacesFile string
+	VIPs           []netip.Addr // these never count as the host's own, even if another program has added them
+	Log            *slog.Logger // required
 }
 
 // Set manages the owned addresses. It is safe for concurrent use.
@@ -57,11 +61,14 @@ type Set struct {
 	events    *eventSocket
 	changes   chan struct{}
 	closed    atomic.Bool
+	history   *interfaceHistory
 
-	mu          sync.Mutex // guards the fields below
-	owned       ownedAddresses
-	lastRefresh map[stateEntry]refreshRecord // the lifetime that was last sent to the kernel for each address
-	links       map[string]Link              // the last known state of each watched interface; Index is 0 if it is missing
+	mu            sync.Mutex // guards the fields below
+	owned         ownedAddresses
+	lastRefresh   map[stateEntry]refreshRecord // the lifetime that was last sent to the kernel for each address
+	links         map[string]Link              // the last known state of each watched interface; Index is 0 if it is missing
+	hostAddresses map[addressKey]bool          // the host's own addresses in the last listing
+	bare          map[int]bool                 // by interface index
 }
 
 // New reads the state file, and opens the netlink sockets in the network namespace of the calling thread. A damaged state file is logged
@@ -89,6 +96,7 @@ func New(c Config) (*Set, error) {
 	return &Set{
 		statePath: c.StateFile, log: c.Log, kernel: kernel, batch: batch, events: events,
 		changes: make(chan struct{}, 1), owned: owned, lastRefresh: map[stateEntry]refreshRecord{}, links: map[string]Link{},
+		history: loadInterfaceHistory(c.InterfacesFile, c.VIPs, c.Log), hostAddresses: map[addressKey]bool{},
 	}, nil
 }
 
@@ -108,7 +116,7 @@ func (s *Set) Close() {
 //
 // If one address fails, the others are still applied, and the errors are joined. They wrap [ErrNoLink] for a missing interface and
 // [ErrForeign] for an address that another program has added. While the state file cannot be written, Apply adds no new addresses, but
-// still refreshes and removes existing ones.
+// still refreshes and removes existing ones. The same holds for a bare interface (see IsBare), but without an error.
 func (s *Set) Apply(desired []Address) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,6 +127,8 @@ func (s *Set) Apply(desired []Address) error {
 	}
 	realtime.Yield()
 	wanted, errs := s.resolveAll(desired, existing)
+	s.findBareInterfaces(existing)
+	wanted = s.withoutAdditionsToBare(wanted, existing)
 	realtime.Yield()
 	// Write the state file first, so that a crash cannot leave an unrecorded address behind.
 	wanted, err = s.recordOwnership(wanted)

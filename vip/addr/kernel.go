@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 type kernelAddress struct {
@@ -17,6 +18,9 @@ type kernelAddress struct {
 	ip        netip.Addr
 	bits      int
 	lifetime  time.Duration // the remaining lifetime; 0 if the address never expires
+	// autoconfigured is set if the kernel itself has derived the address from a router advertisement. Network managers do that in user
+	// space, and set noprefixroute.
+	autoconfigured bool
 }
 
 func (a kernelAddress) entry() stateEntry {
@@ -86,6 +90,7 @@ func newKernelListing(list []netlink.Addr, interfaceNames map[int]string) kernel
 		}
 		bits, _ := a.Mask.Size()
 		address := kernelAddress{linkIndex: a.LinkIndex, iface: name, ip: ip.Unmap(), bits: bits, lifetime: remainingLifetime(a)}
+		address.autoconfigured = address.ip.Is6() && a.Flags&(unix.IFA_F_PERMANENT|unix.IFA_F_NOPREFIXROUTE) == 0 && bits < 128
 		result.list = append(result.list, address)
 		result.byIP[address.ip] = append(result.byIP[address.ip], address)
 	}

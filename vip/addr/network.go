@@ -48,7 +48,7 @@ func (foreign foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
 // PrepareInterface makes sure that an interface keeps its routes when its IPv4 VIPs are removed. Apply does this automatically.
 //
 // When an interface loses its last IPv4 address, the kernel removes all its routes, including the administrator's (see the kernel function
-// fib_disable_ip). So an interface that has only VIPs gets a link-local placeholder address.
+// fib_disable_ip). So an interface that has only VIPs gets a link-local placeholder address, unless it is bare (see IsBare).
 //
 // The placeholder has a second use. When a VIP moves from this host to host B, some connections are still open here. B forwards their
 // packets to this host, and needs an address to send them to.
@@ -65,6 +65,7 @@ func (s *Set) PrepareInterface(iface string) error {
 	if err != nil {
 		return err
 	}
+	s.findBareInterfaces(existing)
 	return s.syncPlaceholder(link, s.findForeign(existing))
 }
 
@@ -72,15 +73,15 @@ func (s *Set) syncPlaceholder(link Link, foreign foreignAddresses) error {
 	placeholder := netip.PrefixFrom(placeholderAddress(link.HardwareAddr), linkLocalBits)
 	// The placeholder is not a VIP, so it is listed among the foreign addresses.
 	hasPlaceholder := slices.Contains(foreign[link.Index], placeholder)
-	if hasPlaceholder && foreign.hasRoutableIPv4(link.Index) {
+	if hasPlaceholder && (foreign.hasRoutableIPv4(link.Index) || s.bare[link.Index]) {
 		if err := s.sendPlaceholderRequest(unix.RTM_DELADDR, 0, link, placeholder); err != nil {
 			return err
 		}
-		s.log.Info("the interface has an IPv4 address of the host again: the link-local one is off", "iface", link.Name,
+		s.log.Info("the interface has, or waits for, an address of the host: the link-local one is off", "iface", link.Name,
 			"address", placeholder.Addr().String())
 		return nil
 	}
-	if link.Name == loopback || foreign.hasIPv4(link.Index) {
+	if link.Name == loopback || foreign.hasIPv4(link.Index) || s.bare[link.Index] {
 		return nil
 	}
 	if err := s.sendPlaceholderRequest(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_EXCL, link, placeholder); err != nil {

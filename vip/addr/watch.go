@@ -30,7 +30,7 @@ func subscribe() (*eventSocket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("subscribe to addresses and links: %w", err)
 	}
-	err = conn.SetBPF(dropNewAddressFilter())
+	err = conn.SetBPF(newAddressFilter(nil))
 	if err == nil {
 		err = conn.SetReadBuffer(eventBufferBytes)
 	}
@@ -40,22 +40,28 @@ func subscribe() (*eventSocket, error) {
 	return conn, nil
 }
 
-// dropNewAddressFilter is a BPF filter that drops RTM_NEWADDR. Otherwise each refresh of a thousand addresses would wake this process a
-// thousand times.
-func dropNewAddressFilter() []bpf.RawInstruction {
-	// typeOffset is the offset of the message type in struct nlmsghdr.
-	const typeOffset = 4
-	// The field is in host byte order, but BPF loads it as big-endian. So write RTM_NEWADDR in host byte order and read it as big-endian, to
+// newAddressFilter is a BPF filter that drops RTM_NEWADDR, except for the given interfaces. Otherwise each refresh of a thousand addresses
+// would wake this process a thousand times.
+func newAddressFilter(linkIndexes []int) []bpf.RawInstruction {
+	// These are the offsets of the message type in struct nlmsghdr, and of the index in the struct ifaddrmsg after it.
+	const typeOffset, indexOffset = 4, unix.SizeofNlMsghdr + 4
+	pass := bpf.RetConstant{Val: math.MaxUint32}
+	// The fields are in host byte order, but BPF loads them as big-endian. So write a value in host byte order and read it as big-endian, to
 	// get the value that BPF will see.
 	newAddressType := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.RTM_NEWADDR))
-	program, err := bpf.Assemble([]bpf.Instruction{
+	instructions := []bpf.Instruction{
 		bpf.LoadAbsolute{Off: typeOffset, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(newAddressType), SkipTrue: 1},
-		bpf.RetConstant{Val: math.MaxUint32},
-		bpf.RetConstant{Val: 0},
-	})
+		pass,
+		bpf.LoadAbsolute{Off: indexOffset, Size: 4},
+	}
+	for _, index := range linkIndexes {
+		loaded := binary.BigEndian.Uint32(binary.NativeEndian.AppendUint32(nil, uint32(index)))
+		instructions = append(instructions, bpf.JumpIf{Cond: bpf.JumpEqual, Val: loaded, SkipFalse: 1}, pass)
+	}
+	program, err := bpf.Assemble(append(instructions, bpf.RetConstant{Val: 0}))
 	if err != nil {
-		panic(err) // cannot happen, because the program is constant
+		panic(err) // cannot happen, because each instruction is valid for any index
 	}
 	return program
 }
@@ -94,6 +100,8 @@ func (s *Set) isRelevant(m netlinksocket.Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch m.Header.Type { //nolint:exhaustive // other message types are irrelevant
+	case unix.RTM_NEWADDR:
+		return true // The filter passes only those of bare interfaces.
 	case unix.RTM_DELADDR:
 		return s.isRelevantRemoval(m.Data)
 	case unix.RTM_NEWLINK:
@@ -136,6 +144,9 @@ func (s *Set) isRelevantRemoval(data []byte) bool {
 		ip, ok := netip.AddrFromSlice(a.Value)
 		if !ok {
 			continue
+		}
+		if s.hostAddresses[addressKey{int(header.Index), ip}] && s.isWatched(int(header.Index)) {
+			return true
 		}
 		for _, e := range s.owned[ip] {
 			if e.Index == int(header.Index) {
@@ -195,12 +206,16 @@ func sameLinkState(a, b Link) bool {
 func (s *Set) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, s.closeEvents)
 	defer stop()
+	if s.history != nil {
+		defer s.history.saver.Start(ctx)()
+	}
 	return s.listen()
 }
 
 // Changes returns a channel that is signalled, while Run is running, when:
 //   - an owned address expires or is removed by another program;
-//   - a watched interface appears, disappears, loses an IPv4 address, or changes its carrier, name, MTU or hardware address.
+//   - a watched interface appears, disappears, loses an IPv4 address, or changes its carrier, name, MTU or hardware address;
+//   - a watched interface becomes bare, or stops being bare.
 //
 // An interface is watched once its name has been used in an Address or passed to Link.
 func (s *Set) Changes() <-chan struct{} { return s.changes }

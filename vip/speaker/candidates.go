@@ -14,6 +14,8 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 		switch link := m.links[name]; {
 		case !link.Up:
 			return name + " is down or does not exist"
+		case link.BareReason != "":
+			return link.BareReason
 		// A /32 address brings no route of its own, so the host may be unable to respond for it, for example if the interface has no route.
 		case vip.onlyIPv4Slash32 && link.UnreachableReason != "":
 			return link.UnreachableReason

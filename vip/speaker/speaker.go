@@ -56,6 +56,8 @@ type Link struct {
 	HardwareAddr net.HardwareAddr
 	// UnreachableReason says why the host could not respond for a /32 IPv4 VIP on this interface, such as a missing route. It is usually "".
 	UnreachableReason string
+	// BareReason says why no VIP may be on this interface until the host's own address is back. It is usually "".
+	BareReason string
 }
 
 // Kernel configures the addresses of VIPs on the interfaces. Its methods are only called from the goroutine of Run.

@@ -115,7 +115,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	}
 	err = process.Run(cmd.Context())
 	if errors.Is(err, vipd.ErrStartOver) {
-		log.Info("the VIP process starts over", "reason", vipd.ErrStartOver)
+		log.Info("the VIP process starts over", "reason", err)
 		return runVIP(cmd, nil)
 	}
 	if err != nil {
