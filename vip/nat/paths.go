@@ -106,7 +106,7 @@ func (p *PathChecker) bridgeObstacle(s *forward.Service, iface interfaceFamily) 
 		Message: fmt.Sprintf("br_netfilter passes the frames of the bridge %s to %s, "+
 			"so the kernel cannot forward connections to pods that it reaches through the same bridge", iface.name, firewall),
 		Fix: fmt.Sprintf("sysctl -w net.bridge.bridge-nf-call-%[1]s=0 && ip link set %[2]s type bridge nf_call_%[1]s 0, "+
-			"and put the first into /etc/sysctl.d to keep it; "+
+			"and to keep it, put the first into /etc/sysctl.d and br_netfilter into /etc/modules-load.d; "+
 			"a bridge that needs the filter, such as docker0, gets it back with 'ip link set docker0 type bridge nf_call_%[1]s 1'", firewall,
 			iface.name),
 	}, true
