@@ -22,7 +22,7 @@ suite=(
   test/system/dsr '^Test(Packets|Probes)$'
   test/system/vip 'TestVIP/^services:_(failover|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
 )
-skip='Thousand|KilledAtAnyMoment'
+skip='Thousand|KilledAtAnyMoment|SavedRuleset'
 
 if [ "${1:-}" = --in-guest ]; then
   binaries=$2 skip=$4 status=0

@@ -1,6 +1,7 @@
 package nat
 
 import (
+	"math"
 	"slices"
 
 	"github.com/google/nftables"
@@ -323,10 +324,18 @@ func (t *table) writeForward(scope forwardingScope) {
 	addRule(isServiceFlow(), goTo("translated"))
 	addRule(bridged(), accept())
 	for _, index := range scope.Interfaces {
-		arrivesOnInterface := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpEq, nativeEndian(uint32(index))...)
-		addRule(arrivesOnInterface, drop())
+		addRule(arrivesOn(index), drop())
 	}
 	if scope.All {
 		addRule(drop())
 	}
+}
+
+// arrivesOn matches by index, because a renamed interface keeps its sysctls, and would at once forward everything if a rule had its name.
+// nft prints an index as a name, though, and refuses a saved ruleset at boot if that interface does not exist yet. So the rule compares a
+// number that is no interface's index.
+func arrivesOn(index int) part {
+	const highBit = 1 << 30
+	flipped := masked(meta(expr.MetaKeyIIF, regFirst), nativeEndian(math.MaxUint32), nativeEndian(highBit))
+	return compare(flipped, expr.CmpOpEq, nativeEndian(uint32(index)^highBit)...)
 }
