@@ -138,7 +138,7 @@ func (e *edge) forwardingElements(t *testing.T) []nftables.SetElement {
 		}
 		for _, n := range networks() {
 			table := &nftables.Table{Family: n.tableFamily, Name: "headgate_flows"}
-			found, err := conn.GetSetElements(&nftables.Set{Table: table, Name: "old_owner"})
+			found, err := conn.GetSetElements(&nftables.Set{Table: table, Name: "next_host "})
 			if err == nil { // the table may not exist
 				all = append(all, found...)
 			}

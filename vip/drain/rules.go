@@ -3,7 +3,6 @@ package drain
 import (
 	"encoding/binary"
 	"math"
-	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
@@ -74,10 +73,10 @@ const loopbackIndex = 1
 
 // These are the nftables registers that the rules use. Each has 4 bytes, and longer values continue in the following registers.
 const (
-	regVIP          = unix.NFT_REG32_00 // the packet's destination address
-	regTarget       = unix.NFT_REG32_04 // the result of the map lookup, laid out as by target.encode
-	regComputedHops = unix.NFT_REG32_14 // the result of computeCopyHops
-	regValue        = unix.NFT_REG32_15 // scratch space for comparisons
+	regVIP    = unix.NFT_REG32_00 // the packet's destination address
+	regTarget = unix.NFT_REG32_04 // the target's address, which the other fields of target.encode follow
+	regSaved  = unix.NFT_REG32_14 // a part of the header that sendCopy restores
+	regValue  = unix.NFT_REG32_15 // scratch space for comparisons
 )
 
 // TCP's flags in its header (RFC 9293 section 3.1).
@@ -89,48 +88,6 @@ const (
 
 // wordBytes is the size of a register.
 const wordBytes = 4
-
-// encode returns a target, the host to which a VIP's packets are forwarded, as a value for the nftables map old_owner. The value starts
-// with the host's address. Four fields of one register each follow:
-//
-//   - the index of the interface that leads to the host
-//   - the hop limit for forwarded packets
-//   - the hop limit for copies, or 0 if the other hosts do not recognize copies
-//   - the takeover ID
-func (t target) encode() []byte {
-	// Each host subtracts one from the hop limit, and forwarding stops at 1. So the limit is one more than the number of hops.
-	forwardHopLimit := byte(MaxHops + 1) // for a line of previous owners
-	copyHopLimit := byte(0)
-	if t.ring.Hosts > 0 {
-		forwardHopLimit = byte(t.ring.Hosts + 1)
-	}
-	if t.ring.Copies {
-		copyHopLimit = copyHopsOffset + forwardHopLimit
-	}
-	b := binary.NativeEndian.AppendUint32(t.host.AsSlice(), uint32(t.linkIndex))
-	b = append(b, forwardHopLimit, 0, 0, 0, copyHopLimit, 0, 0, 0) // each hop limit is padded to a whole register
-	return binary.NativeEndian.AppendUint32(b, t.ring.TakeoverID)
-}
-
-// parseTarget decodes the result of encode. It also accepts the shorter format of an older release, which ends after the interface index.
-func parseTarget(b []byte, addressBytes int) (target, bool) {
-	oldLength := addressBytes + wordBytes
-	length := addressBytes + 4*wordBytes
-	knownFormat := len(b) == oldLength || len(b) == length
-	if addressBytes == 0 || !knownFormat {
-		return target{}, false
-	}
-	host, ok := netip.AddrFromSlice(b[:addressBytes])
-	t := target{host: host, linkIndex: int(binary.NativeEndian.Uint32(b[addressBytes:]))}
-	if len(b) == length {
-		ringFields := b[oldLength:] // three fields of one register each
-		forwardHopLimit := ringFields[0]
-		copyHopLimit := ringFields[wordBytes]
-		takeoverID := binary.NativeEndian.Uint32(ringFields[2*wordBytes:])
-		t.ring = Ring{Hosts: int(forwardHopLimit) - 1, Copies: copyHopLimit != 0, TakeoverID: takeoverID}
-	}
-	return t, ok
-}
 
 const (
 	chainForwardAndDrop      = "away"
@@ -177,13 +134,12 @@ func (fam family) fillArriving(add appendRuleFunc) {
 	// host has given up.
 	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops),
 		isNotOpeningSYN(), verdict(expr.VerdictGoto, chainReceivedCopy))
-	// A new connection always stays on this host, so this rule has no verdict. If the VIP came here by a planned move (hasTakeoverID), the
+	// A new connection always stays on this host, so this rule has no verdict. If the VIP came here by a planned move, the
 	// rule records the connection in the set opened.
 	recordAsOpened := []expr.Any{
 		&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedSetID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
 	}
-	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), isOpeningSYN(), fam.lookupTarget(), fam.hasTakeoverID(),
-		fam.loadOpenedKey(), recordAsOpened)
+	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), isOpeningSYN(), fam.loadOpenedKey(), recordAsOpened)
 	// Any other TCP packet may belong to a connection of another host.
 	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.lookupTarget(), isNotOpeningSYN(), verdict(expr.VerdictGoto, chainSocketLookup))
 	// An ICMP error may concern a connection of any host, so all hosts get it.
@@ -207,17 +163,18 @@ func (fam family) fillHandshakeOrTimeWait(add appendRuleFunc) {
 	// A connection in the set opened has begun here since the VIP's planned move, so it is certainly local. Accept it without sending a
 	// copy. A copy would be risky: a host whose nftables rules were flushed would respond with a reset, and so break every new connection.
 	isInOpenedSet := []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedSet, SetID: openedSetID}}
-	add(fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), isInOpenedSet, accept())
+	add(fam.loadOpenedKey(), isInOpenedSet, accept())
 	// Any other packet may belong to another host. If the other hosts do not recognize copies, this host must either forward or process it.
 	// After a planned move, this rule forwards it. Otherwise the last rule of this chain accepts it.
-	add(fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, chainForwardAndDrop))
+	add(fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, chainForwardAndDrop))
 	// If the other hosts recognize copies, the next two rules send them one. The first is for a packet that comes straight from the client, as
 	// its high hop limit shows. Its copy goes around the whole ring.
 	comesFromClient := fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8)
-	add(comesFromClient, fam.lookupTarget(), copiesOn, fam.sendCopy(fam.regCopyLimit()))
+	add(comesFromClient, copiesOn, fam.sendCopy(fam.setHopLimitOfTarget(fam.regCopyLimit())))
 	// The second is for a packet that another host has forwarded. Its copy goes only to the hosts that the packet has not visited yet.
-	hasHostsLeftToVisit := fam.hopLimitBetween(minHopsToCopy, maxForwardedHops)
-	add(hasHostsLeftToVisit, fam.lookupTarget(), copiesOn, computeCopyHops(), fam.sendCopy(regComputedHops))
+	for hops := byte(minHopsToCopy); hops <= maxForwardedHops; hops++ {
+		add(fam.hopLimitBetween(hops, hops), copiesOn, fam.sendCopy(fam.setHopLimitTo(int(hops)+copyHopsOffset)))
+	}
 	// This host processes the packet too. That is harmless, because a TIME_WAIT socket responds only with an ACK that the client ignores.
 	add(accept())
 }
@@ -227,7 +184,7 @@ func (fam family) fillReceivedCopy(add appendRuleFunc) {
 	copiesOn := fam.compareCopyHopLimitWithZero(expr.CmpOpNeq)
 	add(connectedSocket(), accept())
 	// Pass the copy on, unless this is the last host of the ring.
-	add(fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), fam.lookupTarget(), copiesOn, fam.sendDuplicate())
+	add(fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), copiesOn, fam.sendDuplicate())
 	add(onlyListener(), drop())
 	add(anySocket(), accept()) // in its handshake or in TIME_WAIT
 	add(drop())
@@ -241,7 +198,7 @@ func (fam family) fillForwardAndDrop(add appendRuleFunc) {
 
 func (fam family) fillForwardAndProcess(add appendRuleFunc) {
 	add(fam.labelAsForwarded())
-	add(fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), fam.sendDuplicate())
+	add(fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.sendDuplicate())
 }
 
 func verdict(kind expr.VerdictKind, chain string) []expr.Any {
@@ -275,17 +232,11 @@ func protocol(number byte) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regValue}, compare(expr.CmpOpEq, number)}
 }
 
-func (fam family) loadVIP() expr.Any {
-	return &expr.Payload{
-		DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset, Len: fam.destination.length,
-	}
-}
+func (fam family) loadVIP() expr.Any { return fam.loadDestinationInto(regVIP) }
 
-// lookupTarget matches packets to a VIP in the map old_owner, and loads the VIP's target into regTarget.
-func (fam family) lookupTarget() []expr.Any {
-	return []expr.Any{
-		fam.loadVIP(),
-		&expr.Lookup{SourceRegister: regVIP, DestRegister: regTarget, IsDestRegSet: true, SetName: targetMapName, SetID: targetMapID},
+func (fam family) loadDestinationInto(register uint32) expr.Any {
+	return &expr.Payload{
+		DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset, Len: fam.destination.length,
 	}
 }
 
@@ -293,33 +244,22 @@ func (fam family) toKeptVIP() []expr.Any {
 	return []expr.Any{fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, SetName: keptSetName, SetID: keptSetID}}
 }
 
-// These methods return the registers that hold the fields after the target's address, in the order of target.encode.
-func (fam family) regInterface() uint32    { return regTarget + fam.destination.length/wordBytes }
-func (fam family) regForwardLimit() uint32 { return fam.regInterface() + 1 }
-func (fam family) regCopyLimit() uint32    { return fam.regInterface() + 2 }
-func (fam family) regTakeoverID() uint32   { return fam.regInterface() + 3 }
-
-func (fam family) hasTakeoverID() []expr.Any {
-	return []expr.Any{&expr.Cmp{Op: expr.CmpOpNeq, Register: fam.regTakeoverID(), Data: make([]byte, wordBytes)}}
-}
-
-// loadOpenedKey loads the packet's key for the set "opened" into the registers from regVIP on: both addresses, both ports, and the
-// takeover ID.
+// loadOpenedKey matches the packets to a VIP that has a takeover ID. It loads their key for the set "opened" into the registers
+// from regVIP on: both addresses, both ports, and the takeover ID.
 func (fam family) loadOpenedKey() []expr.Any {
-	regPorts := regVIP + 2*fam.destination.length/wordBytes
-	return []expr.Any{
+	addressWords := fam.destination.length / wordBytes
+	regPorts := regVIP + 2*addressWords
+	return append(fam.hasTakeoverID(),
 		// A mask of all ones simply copies the register. The ID is copied first, because the key may overwrite the target's registers.
 		&expr.Bitwise{
-			SourceRegister: fam.regTakeoverID(), DestRegister: regPorts + 1, Len: wordBytes, Mask: []byte{255, 255, 255, 255},
+			SourceRegister: fam.regTakeoverID(), DestRegister: regPorts + 2, Len: wordBytes, Mask: []byte{255, 255, 255, 255},
 			Xor: make([]byte, wordBytes),
 		},
-		// The source address directly precedes the destination address in the IP header, so one load reads both.
-		&expr.Payload{
-			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset - fam.destination.length,
-			Len: 2 * fam.destination.length,
-		},
-		&expr.Payload{DestRegister: regPorts, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: wordBytes},
-	}
+		fam.loadSourceAddress(),
+		fam.loadDestinationInto(regVIP+addressWords),
+		&expr.Payload{DestRegister: regPorts, Base: expr.PayloadBaseTransportHeader, Offset: sourcePortOffset, Len: 2},
+		&expr.Payload{DestRegister: regPorts + 1, Base: expr.PayloadBaseTransportHeader, Offset: destinationPortOffset, Len: 2},
+	)
 }
 
 func isOpeningSYN() []expr.Any { return compareWithOpeningSYN(expr.CmpOpEq) }
@@ -360,7 +300,7 @@ func anySocket() []expr.Any {
 	return []expr.Any{&expr.Socket{Key: expr.SocketKeyTransparent, Register: regValue}, compare(expr.CmpOpLte, 1)}
 }
 
-// hopLimitBetween matches packets whose hop limit is in the given range, and leaves the hop limit in regValue.
+// hopLimitBetween matches packets whose hop limit is in the given range.
 func (fam family) hopLimitBetween(lowest, highest byte) []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseNetworkHeader, Offset: fam.hopLimit.offset, Len: fam.hopLimit.length},
@@ -377,31 +317,16 @@ func (fam family) setHopLimit(register uint32) expr.Any {
 }
 
 func (fam family) labelAsForwarded() []expr.Any {
-	return slices.Concat(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(),
-		[]expr.Any{fam.setHopLimit(fam.regForwardLimit())})
+	return append(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.setHopLimitOfTarget(fam.regForwardLimit())...)
 }
 
-// The kernel decrements the duplicate's hop limit.
-func (fam family) sendDuplicate() []expr.Any {
-	return []expr.Any{&expr.Dup{RegAddr: regTarget, RegDev: fam.regInterface(), IsRegDevSet: true}}
-}
-
-// compareCopyHopLimitWithZero compares the target's hop limit for copies with 0, which means that the other hosts do not recognize copies.
-func (fam family) compareCopyHopLimitWithZero(op expr.CmpOp) []expr.Any {
-	return []expr.Any{&expr.Cmp{Op: op, Register: fam.regCopyLimit(), Data: []byte{0}}}
-}
-
-func computeCopyHops() []expr.Any {
-	return []expr.Any{
-		// The hop limit is at most 7 here, so (value & 7) ^ 8 equals value + 8.
-		&expr.Bitwise{
-			SourceRegister: regValue, DestRegister: regComputedHops, Len: 1, Mask: []byte{maxForwardedHops}, Xor: []byte{copyHopsOffset},
-		},
+// sendCopy sends a duplicate with the hop limit that setHopLimit writes. It then restores the original's hop limit, because a checksum
+// that the network card has computed may cover that field. It restores a whole 16-bit word, because nft can load no other such rule.
+func (fam family) sendCopy(setHopLimit []expr.Any) []expr.Any {
+	offset := fam.hopLimit.offset &^ 1
+	save := &expr.Payload{DestRegister: regSaved, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 2}
+	restore := &expr.Payload{
+		OperationType: expr.PayloadWrite, SourceRegister: regSaved, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 2,
 	}
-}
-
-// sendCopy sends a duplicate with the hop limit from a register. It then restores the original's hop limit from regValue, where
-// hopLimitBetween has left it. That is necessary because a checksum that the network card has computed may cover that field.
-func (fam family) sendCopy(hopLimitRegister uint32) []expr.Any {
-	return slices.Concat([]expr.Any{fam.setHopLimit(hopLimitRegister)}, fam.sendDuplicate(), []expr.Any{fam.setHopLimit(regValue)})
+	return slices.Concat([]expr.Any{save}, setHopLimit, fam.sendDuplicate(), []expr.Any{restore})
 }

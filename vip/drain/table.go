@@ -16,7 +16,6 @@ import (
 const (
 	tableName            = "headgate_flows"
 	featureTestTableName = "headgate_flows_probe" // a temporary table for feature tests
-	targetMapName        = "old_owner"            // maps a VIP to its target, the host that gets packets of unknown connections
 	keptSetName          = "kept"                 // VIPs that have moved away, but still have connections on this host
 	openedSet            = "opened"               // connections that began since this host took over their VIP
 )
@@ -93,25 +92,14 @@ func (fam family) defineKeptSet(table *nftables.Table) *nftables.Set {
 // defineOpenedSet defines the set "opened". Its key consists of a connection's two addresses, its two ports, and a takeover ID. Each
 // planned move of a VIP to this host has its own ID. So if the VIP leaves and comes back, the entries from its earlier stay do not match.
 func (fam family) defineOpenedSet(table *nftables.Table) (*nftables.Set, error) {
-	bothPorts, takeoverID := nftables.TypeMark, nftables.TypeMark // TypeMark merely stands for a 32-bit word.
-	flow, err := nftables.ConcatSetType(fam.addressType, fam.addressType, bothPorts, takeoverID)
+	port, takeoverID := nftables.TypeInetService, nftables.TypeMark // TypeMark merely stands for a 32-bit word.
+	flow, err := nftables.ConcatSetType(fam.addressType, fam.addressType, port, port, takeoverID)
 	if err != nil {
 		return nil, err
 	}
 	return &nftables.Set{
 		Table: table, ID: openedSetID, Name: openedSet, HasTimeout: true, Timeout: openedTimeout,
 		Dynamic: true, Size: maxFlowsPerSet, KeyType: flow,
-	}, nil
-}
-
-func (fam family) defineTargetMap(table *nftables.Table) (*nftables.Set, error) {
-	forwardHopLimit, copyHopLimit, takeoverID := nftables.TypeMark, nftables.TypeMark, nftables.TypeMark
-	value, err := nftables.ConcatSetType(fam.addressType, nftables.TypeIFIndex, forwardHopLimit, copyHopLimit, takeoverID)
-	if err != nil {
-		return nil, err
-	}
-	return &nftables.Set{
-		Table: table, ID: targetMapID, Name: targetMapName, IsMap: true, HasTimeout: true, KeyType: fam.addressType, DataType: value,
 	}, nil
 }
 
@@ -239,21 +227,9 @@ func targetElements(targets map[netip.Addr]target, now time.Time) []nftables.Set
 }
 
 func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
-	conn, err := nftables.New()
-	if err != nil {
-		return nil, fmt.Errorf("nftables: %w", err)
-	}
-	table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
-	targetMap, err := fam.defineTargetMap(table)
+	list, err := fam.readTargetElements()
 	if err != nil {
 		return nil, err
-	}
-	list, err := conn.GetSetElements(targetMap)
-	if errors.Is(err, unix.ENOENT) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read nftables map %s: %w", targetMapName, err)
 	}
 	found := map[netip.Addr]target{}
 	for _, e := range list {
@@ -267,6 +243,16 @@ func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 		}
 	}
 	return found, nil
+}
+
+func (fam family) readTargetElements() (list []nftables.SetElement, err error) {
+	table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
+	for _, name := range []string{targetMapName, oldTargetMapName} {
+		if list, err = new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name}); err == nil {
+			return list, nil
+		}
+	}
+	return nil, fmt.Errorf("read the targets in nftables table %s %s: %w", fam.name, tableName, err)
 }
 
 func (fam family) tableExists() bool {

@@ -353,8 +353,8 @@ func (r ringRules) send(hops int, to hostID) []expr.Any {
 	return append(r.setHopLimitTo(hops+1), r.duplicateTo(to)...) // the kernel subtracts one from the duplicate's hop limit
 }
 
-func (r ringRules) setHopLimitTo(hops int) []expr.Any {
-	return []expr.Any{&expr.Immediate{Register: regValue, Data: []byte{byte(hops)}}, r.setHopLimit(regValue)}
+func (fam family) setHopLimitTo(hops int) []expr.Any {
+	return []expr.Any{&expr.Immediate{Register: regValue, Data: []byte{byte(hops)}}, fam.setHopLimit(regValue)}
 }
 
 func (r ringRules) duplicateTo(to hostID) []expr.Any {
@@ -364,10 +364,10 @@ func (r ringRules) duplicateTo(to hostID) []expr.Any {
 func (r ringRules) loadDestination() []expr.Any { return []expr.Any{r.loadVIP()} }
 
 // loadSourceAddress loads the source address, which directly precedes the destination address in the IP header.
-func (r ringRules) loadSourceAddress() *expr.Payload {
+func (fam family) loadSourceAddress() *expr.Payload {
 	return &expr.Payload{
-		DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length,
-		Len: r.destination.length,
+		DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset - fam.destination.length,
+		Len: fam.destination.length,
 	}
 }
 
