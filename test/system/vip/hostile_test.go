@@ -315,6 +315,10 @@ func testInterfaceRecreated(t *testing.T, proxy *viplab.Proxy) {
 	lab.AwaitSettled(t)
 	other.SendCommand(t, "move", vipclient.Order{VIP: "web", Host: owner.Name})
 	lab.awaitSoleOwner(t, owner, "a move to the new interface")
+	if got := owner.Namespace.ReadSysctl(t, "net/ipv4/conf/"+viplab.Interface+"/promote_secondaries") +
+		owner.Namespace.ReadSysctl(t, "net/ipv4/conf/"+viplab.Interface+"/arp_ignore"); got != "11" {
+		t.Errorf("promote_secondaries and arp_ignore of the new interface are %q, want 1 for both", got)
+	}
 	lab.awaitClientsServedBy(t, owner)
 }
 
