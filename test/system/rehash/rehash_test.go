@@ -17,6 +17,7 @@ import (
 
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
+	"headgate/test/kit/savedrules"
 	"headgate/vip/conntrack"
 	"headgate/vip/drain"
 )
@@ -369,10 +370,7 @@ func TestFirewallReloads(t *testing.T) {
 	flows := l.openFlows("tcp", proxyPort, 2, anyClientPort)
 	l.routeTo(h)
 	l.verifyFlows("before the reload", flows)
-	savedRules := h.Settings + ".nft"
-	l.shell(h.Namespace, "(echo flush ruleset; nft list ruleset) >"+savedRules)
-	machineWithoutTunnel := l.addMachine(0, 99)
-	l.shell(machineWithoutTunnel, "nft -f "+savedRules)
+	savedRules := savedrules.LoadAtBoot(t, h.Namespace)
 	for _, damage := range []string{
 		"nft flush ruleset; nft -f " + savedRules, "nft flush ruleset", "ip link del " + drain.TunnelName,
 	} {
