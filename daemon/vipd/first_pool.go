@@ -11,7 +11,7 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// ErrStartOver is wrapped by the error of Run if the caller must create a new Process. The IP routes and forwarding rules stay in the kernel.
+// ErrStartOver is in the error of Run if the caller must create a new Process. The IP routes and forwarding rules stay in the kernel.
 var ErrStartOver = errors.New("start over")
 
 func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
