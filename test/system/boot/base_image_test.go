@@ -44,6 +44,25 @@ func ensureBaseImage(ctx context.Context) (string, error) {
 	})
 }
 
+// The image of the tests of network managers has all of them installed and none enabled. It also has the dependencies of headgate's
+// package, because installing them under emulation would take minutes.
+const (
+	managerPackages = "systemd systemd-sysv dbus iproute2 polkitd nftables procps logrotate netbase " +
+		"network-manager netplan.io ifupdown ifenslave isc-dhcp-client " + proxyPackages
+	buildManagersImageScript = `mmdebstrap --quiet --variant=minbase --dpkgopt=force-unsafe-io --include="$2" "$1" "$3"
+systemctl --quiet --root="$3" disable NetworkManager networking nginx
+systemctl --quiet --root="$3" mask apt-daily.timer apt-daily-upgrade.timer getty.target console-getty.service \
+	NetworkManager-wait-online.service systemd-networkd-wait-online.service`
+)
+
+func ensureManagersImage(ctx context.Context) (string, error) {
+	codename := debianCodenames[*debian]
+	return cachedFolder(codename+"-managers", []string{managerPackages, buildManagersImageScript}, func(dir string) error {
+		const currentDir = ""
+		return shell(ctx, currentDir, buildManagersImageScript, codename, managerPackages, dir)
+	})
+}
+
 // cachedFolder returns a folder in the user's cache that is identified by name and inputs. If the folder does not exist yet, fill
 // writes its content into a temporary folder, which is then renamed. A failed run therefore leaves no partial result.
 func cachedFolder(name string, inputs []string, fill func(dir string) error) (string, error) {

@@ -53,10 +53,32 @@ type host struct {
 	ended         chan struct{} // closed when nspawn has ended
 	consolePath   string
 	started       time.Time // when the last boot began
+	ports         []port    // if there are none, the host has the one interface host0
 }
+
+// port is an Ethernet interface of a host, and the bridge to which its cable leads.
+type port struct{ name, bridge string }
+
+// switchPort returns the name of the bridge's end of a cable.
+func (h *host) switchPort(p port) string { return h.name + "-" + p.name }
 
 // newHost creates and boots a host with the address 10.77.0.<lastOctet>. The prepare functions can change the host's files before it boots.
 func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*testing.T, *host)) *host {
+	t.Helper()
+	return newHostFromImage(t, l, l.baseImage(), name, lastOctet, append([]func(*testing.T, *host){useNetworkd}, prepare...)...)
+}
+
+func useNetworkd(t *testing.T, h *host) {
+	h.write(t, "/etc/systemd/network/10-host0.network",
+		fmt.Sprintf("[Match]\nName=host0\n[Network]\nAddress=%s/24\nGateway=%s\nIPv6AcceptRA=no\n", h.address, serverAddress))
+	// Enable systemd-networkd with the symlink that `systemctl enable` would create.
+	enableLink := h.path("/etc/systemd/system/multi-user.target.wants/systemd-networkd.service")
+	if err := os.Symlink("/usr/lib/systemd/system/systemd-networkd.service", enableLink); err != nil && !errors.Is(err, os.ErrExist) {
+		t.Fatal(err)
+	}
+}
+
+func newHostFromImage(t *testing.T, l lab, image, name string, lastOctet int, prepare ...func(*testing.T, *host)) *host {
 	t.Helper()
 	if err := makeBridge(); err != nil {
 		t.Fatal(err)
@@ -70,7 +92,7 @@ func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*t
 			t.Fatal(err)
 		}
 	}
-	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", l.baseImage(), filepath.Join(dir, "upper"), filepath.Join(dir, "work"))
+	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", image, filepath.Join(dir, "upper"), filepath.Join(dir, "work"))
 	if err := syscall.Mount("overlay", h.root, "overlay", 0, options); err != nil {
 		t.Fatalf("mount the root of %s: %v", name, err)
 	}
@@ -78,23 +100,17 @@ func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*t
 	h.write(t, "/etc/hostname", name+"\n")
 	h.write(t, "/etc/resolv.conf", "nameserver 127.0.0.1\n") // the base image has the build machine's resolv.conf
 	h.write(t, "/etc/apt/sources.list", "deb [trusted=yes] file:/repo ./\n")
-	h.write(t, "/etc/systemd/network/10-host0.network",
-		fmt.Sprintf("[Match]\nName=host0\n[Network]\nAddress=%s/24\nGateway=%s\nIPv6AcceptRA=no\n", h.address, serverAddress))
 	if err := os.RemoveAll(h.path("/etc/apt/sources.list.d")); err != nil {
-		t.Fatal(err)
-	}
-	// Enable systemd-networkd with the symlink that `systemctl enable` would create.
-	enableLink := h.path("/etc/systemd/system/multi-user.target.wants/systemd-networkd.service")
-	if err := os.Symlink("/usr/lib/systemd/system/systemd-networkd.service", enableLink); err != nil && !errors.Is(err, os.ErrExist) {
 		t.Fatal(err)
 	}
 	for _, change := range prepare {
 		change(t, h)
 	}
 	h.makeCgroups(t)
-	h.boot(t, l)
 	t.Cleanup(func() {
 		if t.Failed() {
+			console, _ := os.ReadFile(h.consolePath)
+			t.Logf("end of the console of %s:\n%s", name, console[max(0, len(console)-1000):])
 			out, _ := h.run(context.WithoutCancel(t.Context()), "journalctl", "--no-pager", "-o", "short-precise", "-n", "150", "-u",
 				"headgate*", "-u", "nginx")
 			t.Logf("journal of %s:\n%s", name, out)
@@ -104,6 +120,7 @@ func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*t
 			removeCgroup(c)
 		}
 	})
+	h.boot(t, l)
 	return h
 }
 
@@ -172,11 +189,15 @@ func (h *host) boot(t *testing.T, l lab) {
 	const joinCgroups = `while [ "$1" != systemd-nspawn ]; do echo $$ > "$1/cgroup.procs"; shift; done; exec "$@"`
 	arguments := append([]string{"-c", joinCgroups, "bash"}, h.cgroups...)
 	arguments = append(arguments, "systemd-nspawn", "--quiet", "-D", h.root, "-M", h.name, "--boot", "--register=no", "--keep-unit",
-		"--network-bridge="+bridge, "--console=pipe", "--notify-ready=no", "--resolv-conf=off", "--timezone=off", "--link-journal=no",
+		"--console=pipe", "--notify-ready=no", "--resolv-conf=off", "--timezone=off", "--link-journal=no",
 		"--bind-ro="+l.repository()+":/repo",
 		// headgate uses pidfd_getfd to pass nginx's listening sockets from a killed master to the next one. Real hosts allow this system
 		// call, but nspawn blocks it by default.
 		"--system-call-filter=pidfd_getfd")
+	arguments = append(arguments, h.networkOptions()...)
+	for _, p := range h.ports { // The kernel removes the interfaces of the last boot only after a delay.
+		product.Must(t, shell(t.Context(), "", `ip link del "$1" 2>/dev/null || true`, h.switchPort(p)))
+	}
 	h.nspawn = exec.CommandContext(context.WithoutCancel(t.Context()), "bash", arguments...) // the test builds the arguments
 	h.nspawn.Env = append(os.Environ(), "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1")
 	h.nspawn.Stdout, h.nspawn.Stderr = console, console
@@ -191,7 +212,28 @@ func (h *host) boot(t *testing.T, l lab) {
 		_ = cmd.Wait() // the exit status stays available in ProcessState
 		close(ended)
 	}(h.nspawn)
+	h.plugInCables(t)
 	h.awaitBoot(t)
+}
+
+// networkOptions makes systemd-nspawn create the host's interfaces. They get the same MAC addresses at each boot.
+func (h *host) networkOptions() (options []string) {
+	if len(h.ports) == 0 {
+		return []string{"--network-bridge=" + bridge}
+	}
+	for _, p := range h.ports {
+		options = append(options, "--network-veth-extra="+h.switchPort(p)+":"+p.name)
+	}
+	return options
+}
+
+func (h *host) plugInCables(t *testing.T) {
+	t.Helper()
+	for _, p := range h.ports {
+		product.Within(t, bootTimeout, func() error {
+			return shell(t.Context(), "", `ip link set "$1" master "$2" up`, h.switchPort(p), p.bridge)
+		})
+	}
 }
 
 func (h *host) awaitBoot(t *testing.T) {
@@ -215,6 +257,9 @@ func (h *host) awaitBoot(t *testing.T) {
 
 // initPID returns the PID of the host's systemd, as the test process sees it. It returns 0 if the host is down.
 func (h *host) initPID() int {
+	if h.nspawn == nil || h.nspawn.Process == nil {
+		return 0
+	}
 	children, err := netns.Children(h.nspawn.Process.Pid)
 	if err != nil {
 		return 0
