@@ -66,16 +66,17 @@ func (h *host) run(script string) {
 }
 
 // awaitBare looks at the interface only when Changes signals, as the VIP process does.
-func (h *host) awaitBare(want bool) { //nolint:revive // flag-parameter: it is a result
+func (h *host) awaitBare(want bool) {
 	h.t.Helper()
-	for {
+	for got := !want; got != want; {
 		select {
 		case <-h.set.Changes():
 		case <-time.After(waitTimeout):
 			h.t.Fatalf("no change has signalled that bare is %t", want)
 		}
-		if got, err := h.set.IsBare(iface); err == nil && got == want {
-			return
+		var err error
+		if got, err = h.set.IsBare(iface); err != nil {
+			h.t.Fatal(err)
 		}
 	}
 }

@@ -62,7 +62,6 @@ type managedPair struct {
 	hosts    [2]*host
 	router   *netns.Namespace // of the address pool; it also plays a client on the internet
 	stopDHCP func()
-	testCtx  context.Context //nolint:containedctx // the DHCP server outlives the subtest that starts it
 }
 
 func testManagedPair(t *testing.T, setup managerSetup, wrapper ...string) {
@@ -73,7 +72,7 @@ func testManagedPair(t *testing.T, setup managerSetup, wrapper ...string) {
 		return
 	}
 	startBackend(t)
-	p := &managedPair{managerSetup: setup, lab: currentLab(), testCtx: t.Context()}
+	p := &managedPair{managerSetup: setup, lab: currentLab()}
 	p.makeNetworks(t)
 	for i, name := range []string{"edge1", "edge2"} {
 		p.hosts[i] = newHostFromImage(t, p.lab, image, name, 11+i, p.prepareHost)
@@ -88,6 +87,7 @@ func testManagedPair(t *testing.T, setup managerSetup, wrapper ...string) {
 	}
 	if setup.usesDHCP {
 		p.startDHCP(t)
+		t.Cleanup(func() { p.stopDHCP() })
 		stages = append(stages, stage{"lost lease", p.testLostLease}, stage{"late address at boot", p.testLateAddress})
 	}
 	runStages(t, append(stages, stage{"removal", p.testRemoval}))
@@ -105,7 +105,7 @@ func (p *managedPair) makeNetworks(t *testing.T) {
 	plugged := make(chan error)
 	product.Must(t, p.router.Do(func() error {
 		threadID := syscall.Gettid() // names the router's namespace
-		go func() { // A new goroutine runs in the test's own namespace.
+		go func() {                  // A new goroutine runs in the test's own namespace.
 			plugged <- shell(t.Context(), "", `ip link add router master "$1" up type veth peer name eth0 netns "$2"`,
 				publicSwitch, strconv.Itoa(threadID))
 		}()
@@ -140,7 +140,7 @@ func (p *managedPair) startDHCP(t *testing.T) {
 	}
 	path := filepath.Join(p.lab.dir, "udhcpd.conf")
 	product.Must(t, os.WriteFile(path, []byte(settings), 0o600))
-	server := exec.CommandContext(p.testCtx, "busybox", "udhcpd", "-f", path)
+	server := exec.CommandContext(context.WithoutCancel(t.Context()), "busybox", "udhcpd", "-f", path) // outlives a subtest
 	product.Must(t, server.Start())
 	p.stopDHCP = func() {
 		_ = server.Process.Kill() // Wait reports nothing but this signal.
