@@ -289,8 +289,8 @@ func reportFaults(out io.Writer, opts options, results []*faultResult, jsonResul
 		lost := fmt.Sprintf("%d of %d", r.lost, r.open)
 		table.Row(r.kind.key, r.contender, formatSpread(r.outagesMs), lost, formatSpread(r.noticedMs), verdict)
 	}
-	const notes = "each fault %d times, in %d labs at once; a new connection each %s; open connections send every 100 ms, and are lost\n" +
-		"after a reset or %s without a response; an outage ends at the latest %s after the repair\n" +
+	const notes = "each fault %d times, in %d labs at once; a new connection each %s; open connections send every 100 ms,\n" +
+		"and are lost after a reset or %s without a response; an outage ends at the latest %s after the repair\n" +
 		"keepalived_fast: advert_int %g; bgp_all_slow: bfdInterval 1500ms, vip.misses 60, vip.proxyTimeout 3s\n\n"
 	_, err := fmt.Fprintf(out, notes,
 		opts.faultRepeats, opts.faultLabs, faultClientInterval, patience, aftermath, fastAdvertInterval.Seconds())

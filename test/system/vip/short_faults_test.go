@@ -95,7 +95,7 @@ func testShortFaults(t *testing.T, proxy *viplab.Proxy) {
 			duration := max(c.duration, shortFault)
 			time.Sleep(duration / 2) // The fault's duration is the test's input.
 			site.clients.Go(func() { site.connectClients(t, "during the fault") })
-			time.Sleep(duration / 2)
+			time.Sleep(duration / 2) // The fault's duration is the test's input.
 			for _, repair := range repairs {
 				repair()
 			}
