@@ -83,7 +83,7 @@ func (l *lab) runEpisode(name string, steps []step) {
 		}
 	}()
 	for _, s := range steps {
-		time.Sleep(time.Until(began.Add(s.at)))
+		time.Sleep(time.Until(began.Add(s.at))) // The seed has planned the time.
 		s.run()
 		l.checkAddresses()
 	}

@@ -75,7 +75,7 @@ func (l *lab) readAddresses() map[key][]netip.Addr {
 }
 
 func (l *lab) awaitSettled() {
-	for deadline := time.Now().Add(settleTimeout); ; time.Sleep(time.Second) {
+	for deadline := time.Now().Add(settleTimeout); ; time.Sleep(time.Second) { // Nothing signals that the group has settled.
 		l.checkAddresses()
 		err := l.checkStatuses()
 		if err == nil {
