@@ -205,7 +205,10 @@ func (r *faultResult) measure(t testing.TB, p pair) {
 	var flows []*viplab.Flows
 	var clients []*viplab.Client
 	for _, ip := range addresses {
-		flows = append(flows, viplab.OpenFlowsWithTimeout(t, p.Client, ip, faultConnections, patience))
+		// On a busy machine, keepalived with fast timers fails over even before the fault. That must not end the whole benchmark.
+		early := viplab.OpenFlowsDuringFault(t.Context(), p.Client, ip, faultConnections, patience)
+		t.Cleanup(early.Close)
+		flows = append(flows, early)
 		clients = append(clients, viplab.NewClient(t, p.Client, ip, faultClientInterval))
 	}
 	pause(t, rand.N(time.Second)) // Faults hit different points of keepalived's interval.
