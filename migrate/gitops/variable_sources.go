@@ -34,21 +34,18 @@ func readVariableSources(documents []Document, deployments []deployment) map[str
 	return sources
 }
 
-// The namespace only decides between namesakes, because it may come from a kustomization outside the input.
+// An object without a namespace counts too, because it may get one from a kustomization outside the input.
 func definitionsOf(ref sourceRef, documents []Document) []Document {
-	var namesakes, inNamespace []Document
+	byNamespace := map[string][]Document{}
 	for _, d := range documents {
 		if d.Kind == ref.Kind && d.Key.Name == ref.Name {
-			namesakes = append(namesakes, d)
-			if d.Key.Namespace == ref.Namespace {
-				inNamespace = append(inNamespace, d)
-			}
+			byNamespace[d.Key.Namespace] = append(byNamespace[d.Key.Namespace], d)
 		}
 	}
-	if len(inNamespace) > 0 {
+	if inNamespace := byNamespace[ref.Namespace]; len(inNamespace) > 0 {
 		return inNamespace
 	}
-	return namesakes
+	return byNamespace[""]
 }
 
 // An object has several definitions if the input holds several clusters.

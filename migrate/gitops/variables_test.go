@@ -46,6 +46,7 @@ func TestADefaultAppliesOnlyWhereNoSourceCanSetTheVariable(t *testing.T) {
 		"a plain Secret":             {secret, []string{plainSecret}, []string{kept, notApplied}},
 		"a Secret without the key":   {secret, []string{encryptedSecret("OTHER")}, []string{applied, noFinding}},
 		"the later ConfigMap":        {first + "," + second, []string{setsTen, setsEleven}, []string{`"a":"11.0.0.0/8"`, noFinding}},
+		"a namesake elsewhere":       {first, []string{configMap("first, namespace: other", "OTHER: x")}, []string{kept, notApplied}},
 		"the ConfigMaps of clusters": {first, []string{setsTen, configMap("first", "")}, []string{kept, notApplied}},
 		"an earlier missing Secret":  {secret + "," + first, []string{setsTen}, []string{`"a":"10.0.0.0/8"`, noFinding}},
 		"a later missing Secret":     {first + "," + secret, []string{setsTen}, []string{`"a":"10.0.0.0/8"`, overridden}},
