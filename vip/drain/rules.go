@@ -23,7 +23,7 @@ import (
 //
 // Both ways use the nftables statement dup, so a "duplicate" can be a forwarded packet or a copy.
 //
-// Each planned move of a VIP to this host has a number, the "takeover ID". It is 0 if the VIP has not come here by a planned move.
+// Each move of a VIP to this host has a number, the "takeover ID". It is 0 unless the host records the connections that begin here.
 
 // MaxHops limits how many hosts may forward a packet along the line of a VIP's previous owners, in search of
 // the host that has the packet's TCP connection.
@@ -134,7 +134,7 @@ func (fam family) fillArriving(add appendRuleFunc) {
 	// host has given up.
 	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops),
 		isNotOpeningSYN(), verdict(expr.VerdictGoto, chainReceivedCopy))
-	// A new connection always stays on this host, so this rule has no verdict. If the VIP came here by a planned move, the
+	// A new connection always stays on this host, so this rule has no verdict. If the VIP has a takeover ID, the
 	// rule records the connection in the set opened.
 	recordAsOpened := []expr.Any{
 		&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedSetID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
@@ -160,12 +160,12 @@ func fillSocketLookup(add appendRuleFunc) {
 func (fam family) fillHandshakeOrTimeWait(add appendRuleFunc) {
 	copiesOn := fam.compareCopyHopLimitWithZero(expr.CmpOpNeq)
 	copiesOff := fam.compareCopyHopLimitWithZero(expr.CmpOpEq)
-	// A connection in the set opened has begun here since the VIP's planned move, so it is certainly local. Accept it without sending a
+	// A connection in the set opened has begun here since the VIP's move, so it is certainly local. Accept it without sending a
 	// copy. A copy would be risky: a host whose nftables rules were flushed would respond with a reset, and so break every new connection.
 	isInOpenedSet := []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedSet, SetID: openedSetID}}
 	add(fam.loadOpenedKey(), isInOpenedSet, accept())
 	// Any other packet may belong to another host. If the other hosts do not recognize copies, this host must either forward or process it.
-	// After a planned move, this rule forwards it. Otherwise the last rule of this chain accepts it.
+	// With a takeover ID, this rule forwards it. Otherwise the last rule of this chain accepts it.
 	add(fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, chainForwardAndDrop))
 	// If the other hosts recognize copies, the next two rules send them one. The first is for a packet that comes straight from the client, as
 	// its high hop limit shows. Its copy goes around the whole ring.

@@ -90,7 +90,7 @@ func (fam family) defineKeptSet(table *nftables.Table) *nftables.Set {
 }
 
 // defineOpenedSet defines the set "opened". Its key consists of a connection's two addresses, its two ports, and a takeover ID. Each
-// planned move of a VIP to this host has its own ID. So if the VIP leaves and comes back, the entries from its earlier stay do not match.
+// move of a VIP to this host has its own ID. So if the VIP leaves and comes back, the entries from its earlier stay do not match.
 func (fam family) defineOpenedSet(table *nftables.Table) (*nftables.Set, error) {
 	port, takeoverID := nftables.TypeInetService, nftables.TypeMark // TypeMark merely stands for a 32-bit word.
 	flow, err := nftables.ConcatSetType(fam.addressType, fam.addressType, port, port, takeoverID)

@@ -31,7 +31,7 @@ const (
 	// The tunnel sends from privileged ports, so that an unprivileged user on a gateway host cannot inject packets into it.
 	firstSourcePort, lastSourcePort = 992, 1023
 	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits the
-	// mark. The mark reuses the bit Exempt. That bit also makes a packet skip the forwarding rules for planned moves (rules.go), which is
+	// mark. The mark reuses the bit Exempt. That bit also makes a packet skip the forwarding rules for moved VIPs (rules.go), which is
 	// wanted for packets from the tunnel.
 	verifiedMark = Exempt
 )
