@@ -10,7 +10,11 @@ import (
 	"headgate/vip/speaker"
 )
 
-const handoverInterval = 250 * time.Millisecond
+const (
+	handoverInterval = 250 * time.Millisecond
+	// faultBeforeReload outlasts a short loss of the link, and the time in which the host finds its nodes again afterwards.
+	faultBeforeReload = 5 * time.Second
+)
 
 // closeIdleConnectionsAfterHandover reloads nginx once after this host has handed all of its VIPs to a healthier host.
 // It runs until ctx ends.
@@ -18,7 +22,7 @@ const handoverInterval = 250 * time.Millisecond
 // A planned VIP move keeps existing connections on the old host. So a keep-alive client could go on getting errors such as 502 from
 // the faulty host for minutes. A reload makes these clients reconnect, but lets requests in progress and WebSockets finish.
 func (rp *reporter) closeIdleConnectionsAfterHandover(ctx context.Context) error {
-	var handled ownershipEpoch
+	var watch handoverWatch
 	var nextPoll <-chan time.Time // nil, and so never ready, unless a handover is in progress
 	for {
 		select {
@@ -31,20 +35,43 @@ func (rp *reporter) closeIdleConnectionsAfterHandover(ctx context.Context) error
 		requestCtx, cancel := context.WithTimeout(ctx, processTimeout)
 		status, err := vipclient.FetchStatus(requestCtx, vipclient.PathsOf(rp.env.config))
 		cancel()
-		if err != nil || !hasHealthierPartner(status.Status) {
+		if err != nil {
+			watch.faultySince = time.Time{}
 			continue
 		}
-		switch current, hasVIP := epochOf(status); {
-		case hasVIP:
-			nextPoll = tick.After(handoverInterval)
-		case current.activations > 0 && current != handled: // The host has no VIP, but has had one since the last reload.
-			handled = current
+		if watch.isReloadDue(status, time.Now()) {
 			rp.env.log.Info("reloading the proxy, so that clients with keep-alive connections move to a healthier host")
 			if err := rp.plane.proxy.Reload(ctx); err != nil {
 				rp.env.log.Warn("keep-alive connections stay on this host", "err", err)
 			}
 		}
+		if !watch.faultySince.IsZero() {
+			nextPoll = tick.After(handoverInterval)
+		}
 	}
+}
+
+type handoverWatch struct {
+	handled ownershipEpoch
+	// faultySince is when a healthier host was first seen. It is zero unless a reload may become due.
+	faultySince time.Time
+}
+
+func (w *handoverWatch) isReloadDue(status vipclient.Status, now time.Time) bool {
+	current, hasVIP := epochOf(status)
+	mayHaveClients := hasVIP || current.activations > 0 && current != w.handled
+	if !mayHaveClients || !hasHealthierPartner(status.Status) {
+		w.faultySince = time.Time{}
+		return false
+	}
+	if w.faultySince.IsZero() {
+		w.faultySince = now
+	}
+	if hasVIP || now.Sub(w.faultySince) < faultBeforeReload {
+		return false
+	}
+	*w = handoverWatch{handled: current}
+	return true
 }
 
 func hasHealthierPartner(s speaker.Status) bool {

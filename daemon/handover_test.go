@@ -2,7 +2,9 @@ package daemon
 
 import (
 	"testing"
+	"time"
 
+	"headgate/api/vipclient"
 	"headgate/vip/grade"
 	"headgate/vip/speaker"
 )
@@ -23,5 +25,31 @@ func TestIdleClientsAreSentOnlyToAHealthierPartner(t *testing.T) {
 		if got := hasHealthierPartner(status); got != c.want {
 			t.Errorf("%s: the partner counts as healthier: %t, want %t", name, got, c.want)
 		}
+	}
+}
+
+func TestAShortLossOfTheLinkClosesNoIdleConnection(t *testing.T) {
+	healthy := grade.Healthy()
+	down := healthy.With(grade.NodesUnreachable, "")
+	var watch handoverWatch
+	now := time.Now()
+	reloadsWithin := func(d time.Duration, own grade.Assessment) (reloads int) {
+		formerOwner := vipclient.Status{Status: speaker.Status{
+			Grade: own, Members: []speaker.MemberStatus{{Grade: healthy}}, VIPs: []speaker.VIPStatus{{Takeovers: 1}},
+		}}
+		for end := now.Add(d); now.Before(end); now = now.Add(handoverInterval) {
+			if watch.isReloadDue(formerOwner, now) {
+				reloads++
+			}
+		}
+		return reloads
+	}
+	for flap := range 3 {
+		if reloads := reloadsWithin(4*time.Second, down) + reloadsWithin(time.Second, healthy); reloads != 0 {
+			t.Fatalf("short fault %d caused %d reloads, want none", flap, reloads)
+		}
+	}
+	if reloads := reloadsWithin(time.Minute, down); reloads != 1 {
+		t.Errorf("a lasting fault caused %d reloads, want 1", reloads)
 	}
 }
