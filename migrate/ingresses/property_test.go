@@ -96,10 +96,10 @@ func worldWithBackendsOf(generated []generatedIngress) *composetest.World {
 }
 
 func matches(h *model.Host, m model.PathMatch, path string) bool {
-	switch {
-	case m.Type == model.PathExact:
+	if m.Type == model.PathExact {
 		return path == m.Value
-	case m.Type == model.PathPrefix:
+	}
+	if m.Type == model.PathPrefix {
 		return strings.HasPrefix(path+"/", strings.TrimRight(m.Value, "/")+"/")
 	}
 	pattern := strings.ReplaceAll(m.Value, "++", "+") // Go lacks the possessive quantifiers of PCRE.

@@ -60,6 +60,8 @@ func newGitOps(paths []string, namespace string, variables []string) (*gitops.Fi
 
 // silenceLibraries discards what is printed to os.Stderr or the standard log, until restore is called. The command's own error output
 // keeps working, because it already holds the file.
+//
+//nolint:forbidigo // Kustomize writes to the standard log.
 func silenceLibraries() (restore func()) {
 	stderr, logOutput := os.Stderr, log.Writer()
 	os.Stderr = nil // A write to a nil file returns an error.

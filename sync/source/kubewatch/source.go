@@ -355,7 +355,7 @@ func (s *Source) Run(ctx context.Context) error {
 			if refused { // The candidate has read another cluster, and was discarded. The current session is the newest one again.
 				lastTriedHash = s.current.Load().kubeconfig.contentHash
 			} else {
-				s.promoteCandidate()
+				s.promoteCandidate() //nolint:contextcheck // its watches live as long as its session
 			}
 		case request := <-allowedFailovers:
 			if started := s.failOver(ctx, request); started {

@@ -23,7 +23,6 @@ import (
 	"headgate/test/kit/seed"
 )
 
-//nolint:gochecknoglobals // flags of the test
 var (
 	labCount     = flag.Int("labs", 2, "how many groups run; they take turns with ARP and BGP, and with two and three hosts")
 	episodeCount = flag.Int("episodes", 2, "how many episodes each group runs")
@@ -118,7 +117,7 @@ func (l *lab) violate(format string, args ...any) {
 
 // saveEvidence returns a folder that outlasts the test.
 func (l *lab) saveEvidence(answers []answer) string {
-	dir, err := os.MkdirTemp("", "headgate-episode-") //nolint:usetesting // must outlast the test
+	dir, err := os.MkdirTemp("", "headgate-episode-") // The folder must outlast the test.
 	product.Must(l.t, err)
 	var lines strings.Builder
 	for _, a := range answers {
