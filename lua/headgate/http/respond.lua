@@ -2,8 +2,6 @@
 --
 -- No header filter may replace such a response. nginx would run its error page inside ngx.print, and could end the request under the
 -- running coroutine, which crashes the worker with lua-nginx-module 0.10.23.
-local reasons = require "headgate.telemetry.reason"
-
 local _M = {}
 
 -- A ModSecurity rule in nginx.conf exempts a response with this header from the rules for responses.
@@ -57,11 +55,10 @@ end
 
 --- Turn the current response into an error, in the header filter phase. A response of Lua is changed in place. Any other is replaced by
 -- nginx's error page, for which nginx runs that phase again.
-function _M.fail_in_header_filter(ngx, status, reason)
+function _M.fail_in_header_filter(ngx, status)
     if not is_sending_headers then
-        return reasons.exit(ngx, status, reason)
+        return ngx.exit(status)
     end
-    reasons.set(ngx, reason)
     for name in pairs(ngx.resp.get_headers(0)) do
         ngx.header[name] = nil
     end

@@ -29,7 +29,8 @@ function _M.new(deps)
             -- After an HTTP/0.9 response, nginx sends no headers, not even for an error page. So close the connection, with ngx.ERROR.
             return reasons.exit(ngx, ngx.ERROR, "invalid-response")
         end
-        return respond.fail_in_header_filter(ngx, BAD_GATEWAY, "invalid-response")
+        reasons.set(ngx, "invalid-response")
+        return respond.fail_in_header_filter(ngx, BAD_GATEWAY)
     end
 end
 
