@@ -98,15 +98,15 @@ func TestParseCertificateRefuses(t *testing.T) {
 	weak := tlsSecret("weak", must(rsa.GenerateKey(rand.Reader, 1024)), time.Hour, time.Hour, "a.example")
 	longChain := tlsSecret("many", ecKey, time.Hour, time.Hour, "a.example")
 	longChain.Data["tls.crt"] = []byte(strings.Repeat(string(longChain.Data["tls.crt"]), 17))
-	keyInChain := tlsSecret("key", ecKey, time.Hour, time.Hour, "a.example")
-	keyInChain.Data["tls.crt"] = append(keyInChain.Data["tls.crt"], keyInChain.Data["tls.key"]...)
+	onlyKey := tlsSecret("key", ecKey, time.Hour, time.Hour, "a.example")
+	onlyKey.Data["tls.crt"] = onlyKey.Data["tls.key"]
 	corruptKey := tlsSecret("torn", ecKey, time.Hour, time.Hour, "a.example")
 	corruptKey.Data["tls.key"] = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("hunter2")}) // must not appear in the error
 	for want, s := range map[string]*snapshot.Secret{
-		"1024 bits":             weak,
-		"more than 16":          longChain,
-		"write only certificat": keyInChain,
-		"cannot be read":        corruptKey,
+		"1024 bits":                weak,
+		"more than 16":             longChain,
+		"no PEM block CERTIFICATE": onlyKey,
+		"cannot be read":           corruptKey,
 	} {
 		_, err := certs.Parse(s)
 		if err == nil || !strings.Contains(err.Error(), want) {
