@@ -3,7 +3,6 @@ package quarantine
 import (
 	"iter"
 	"slices"
-	"strings"
 
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
@@ -24,9 +23,7 @@ type servedView struct {
 }
 
 func serviceOf(u *model.Upstream) snapshot.Key {
-	namespace, rest, _ := strings.Cut(string(u.ID), "/")
-	name, _, _ := strings.Cut(rest, "/")
-	return snapshot.Key{Namespace: namespace, Name: name}
+	return snapshot.Key{Namespace: u.ID.Namespace(), Name: u.ID.ServiceName()}
 }
 
 func (v servedView) findService(u *model.Upstream) *snapshot.Service {
@@ -85,8 +82,7 @@ func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint
 	targets := v.allPods()
 	isNodePort := v.nodePortFilter()
 	for u, e := range v.endpoints() {
-		isUDP := strings.Contains(string(u.ID), "#udp") // The ID of a UDP upstream has this mark after its port.
-		if !isUDP && !isNodePort(e) && !v.mayBeExternalName(u) {
+		if !u.ID.IsUDP() && !isNodePort(e) && !v.mayBeExternalName(u) {
 			targets = append(targets, e)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/netip"
 	"path/filepath"
-	"strings"
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
@@ -28,11 +27,7 @@ func largest(amounts map[string]int64) (name string, amount int64) {
 	return name, amount
 }
 
-func serviceOf(upstream model.UpstreamID) string {
-	namespace, rest, _ := strings.Cut(string(upstream), "/")
-	service, _, _ := strings.Cut(rest, "/")
-	return "Service " + namespace + "/" + service
-}
+func serviceOf(upstream model.UpstreamID) string { return "Service " + upstream.Service() }
 
 // findConntrackUsers estimates which Service and which client IP have the most conntrack entries. The daemon has no permission to read the
 // conntrack table. So it counts the host's TCP sockets, including those in TIME_WAIT, and adds the connections that the kernel forwards,
@@ -96,8 +91,7 @@ func (s *sample) sharedDicts() map[string]luapush.Usage {
 func endpointsByNamespace(m *model.Model) map[string]int64 {
 	counts := map[string]int64{}
 	for upstream := range m.Upstreams.All() {
-		namespace, _, _ := strings.Cut(string(upstream.ID), "/")
-		counts[namespace] += int64(len(upstream.Peers))
+		counts[upstream.ID.Namespace()] += int64(len(upstream.Peers))
 	}
 	return counts
 }

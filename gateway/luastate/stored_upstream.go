@@ -69,8 +69,7 @@ func (u StoredUpstream) WithPeers(peers []model.Peer) *Object {
 func (u StoredUpstream) WithEndpointsFrom(m *model.Model) *Object {
 	current := m.UpstreamNamed(u.ID)
 	if current.ID == "" { // A variant with other balancing settings has the same endpoints as the plain upstream.
-		plainID, _, _ := strings.Cut(string(u.ID), "#")
-		current = m.UpstreamNamed(model.UpstreamID(plainID))
+		current = m.UpstreamNamed(u.ID.Plain())
 	}
 	isUnresolved := u.body.Outside && len(current.Peers) == 0
 	if current.ID == "" || isUnresolved || current.Reserve != u.body.Reserve || current.Outside != u.body.Outside {

@@ -3,17 +3,10 @@ package model
 import (
 	"net/netip"
 	"reflect"
-	"strings"
 	"time"
 
 	"headgate/internal/sorted"
 )
-
-// UpstreamID names an upstream as "namespace/service/port". Two Ingresses may balance the same Service differently,
-// so an upstream with non-default settings also has "#" and a hash of those settings.
-type UpstreamID string
-
-func (id UpstreamID) Compare(o UpstreamID) int { return strings.Compare(string(id), string(o)) }
 
 // Upstream holds the endpoints (peers) of one Service port, and the settings for balancing requests among them.
 // The zero value of a setting means the default that its type documents.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
@@ -88,10 +87,7 @@ func BackendKey(upstream model.UpstreamID, cluster string) sorted.Key {
 
 func (b *Backend) SortKey() sorted.Key { return BackendKey(b.Upstream, b.Cluster) }
 
-func (s *BackendSettings) namespace() string {
-	namespace, _, _ := strings.Cut(string(s.Upstream), "/")
-	return namespace
-}
+func (s *BackendSettings) namespace() string { return s.Upstream.Namespace() }
 
 // allowsPodIPs reports whether pod IPs should be tried. They are also the fallback if the mode is NodePort but there is no NodePort.
 func (s *BackendSettings) allowsPodIPs() bool {

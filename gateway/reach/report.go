@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
@@ -337,9 +336,7 @@ func (r Report) FilterByName(name string) Report {
 	nodesToKeep := map[string]bool{name: true}
 	services := []ServiceReport{}
 	for _, s := range r.Services {
-		id := string(s.Upstream)
-		matchesWithoutPort := strings.Contains(name, "/") && strings.HasPrefix(id, name+"/")
-		if id == name || matchesWithoutPort {
+		if name == string(s.Upstream) || name == s.Upstream.Service() {
 			for _, peer := range s.Peers {
 				nodesToKeep[peer.Node] = true
 			}

@@ -120,8 +120,7 @@ func summarize(u *model.Upstream) Upstream {
 	return out
 }
 
-// resolveName returns the ID of the upstream that equals name, or of the only one that starts with it. An ID is namespace/service/port,
-// plus "#" and a hash if the upstream has non-default settings.
+// resolveName returns the ID of the upstream that equals name, or of the only one that belongs to it.
 func resolveName(configured []*model.Upstream, name string) (string, error) {
 	var matches []string
 	for _, u := range configured {
@@ -129,7 +128,7 @@ func resolveName(configured []*model.Upstream, name string) (string, error) {
 		if id == name {
 			return id, nil
 		}
-		if strings.HasPrefix(id, name+"/") || strings.HasPrefix(id, name+"#") {
+		if u.ID.BelongsTo(name) {
 			matches = append(matches, id)
 		}
 	}

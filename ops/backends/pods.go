@@ -136,9 +136,8 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 }
 
 func serviceOf(upstream string) snapshot.Key {
-	namespace, rest, _ := strings.Cut(upstream, "/")
-	name, _, _ := strings.Cut(rest, "/")
-	return snapshot.Key{Namespace: namespace, Name: name}
+	id := model.UpstreamID(upstream)
+	return snapshot.Key{Namespace: id.Namespace(), Name: id.ServiceName()}
 }
 
 func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot.Endpoint) []Pod {

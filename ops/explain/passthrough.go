@@ -60,8 +60,6 @@ func (e *explainer) addPassthroughBackend(s *model.Stream) {
 	if upstream == nil {
 		return
 	}
-	// An upstream ID has the form "namespace/service/port", optionally followed by "#" and a suffix.
-	backend, _, _ := strings.Cut(strings.TrimPrefix(string(s.Upstream), s.Namespace+"/"), "#")
-	e.Source.Service, e.Source.Port, _ = strings.Cut(backend, "/")
+	e.Source.Service, e.Source.Port = strings.TrimPrefix(s.Upstream.Service(), s.Namespace+"/"), s.Upstream.Port()
 	e.Upstream = streamUpstream(string(s.Upstream), upstream)
 }

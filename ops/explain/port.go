@@ -203,8 +203,7 @@ func concernsStream(o problem.Object, stream *model.Stream) bool {
 	if o.Kind == stream.Kind && o.Namespace == stream.Namespace && o.Name == stream.Name {
 		return true
 	}
-	upstreamPrefix := o.Namespace + "/" + o.Name + "/" // an upstream ID is "namespace/service/port"
-	usesService := func(b model.StreamBackend) bool { return strings.HasPrefix(string(b.Upstream), upstreamPrefix) }
+	usesService := func(b model.StreamBackend) bool { return b.Upstream.Service() == o.Namespace+"/"+o.Name }
 	return o.Kind == "Service" && slices.ContainsFunc(stream.AllBackends(), usesService)
 }
 

@@ -3,9 +3,7 @@ package overview
 import (
 	"cmp"
 	"net/netip"
-	"path"
 	"slices"
-	"strings"
 
 	"headgate/api/admin"
 	"headgate/api/vipclient"
@@ -95,13 +93,10 @@ func (f Facts) countBackends() (services, pods int) {
 	serviceNames := map[string]bool{}
 	podAddresses := map[netip.Addr]bool{}
 	for _, u := range f.Upstreams {
-		// An ID is "namespace/service/port" with an optional "#variant". A variant that starts with "url" marks a backend that is named by a
-		// URL, and is not a Service.
-		id, variant, _ := strings.Cut(string(u.ID), "#")
-		if strings.HasPrefix(variant, "url") {
+		if u.ID.IsURL() {
 			continue
 		}
-		serviceNames[path.Dir(id)] = true // without the port
+		serviceNames[u.ID.Service()] = true
 		for _, peer := range u.Peers {
 			podAddresses[peer.Address.Addr()] = true
 		}

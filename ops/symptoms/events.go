@@ -130,11 +130,9 @@ func countRefusingPods(upstream *model.Upstream, observations Observations) (pod
 	return pods, port
 }
 
-// RouteUsesUpstream reports whether the failing route sends its requests to the upstream. An upstream ID has the form
-// "namespace/service/port" with an optional "#variant", such as "shop/web/80#0a1b2c3d".
+// RouteUsesUpstream reports whether the failing route sends its requests to the upstream.
 func RouteUsesUpstream(summary failure.Summary, upstreamID string) bool {
-	withoutVariant, _, _ := strings.Cut(upstreamID, "#")
-	return strings.HasPrefix(withoutVariant+"/", upstreamPrefix(summary)+"/") // the slashes keep port 80 from matching 8080
+	return model.UpstreamID(upstreamID).BelongsTo(upstreamPrefix(summary))
 }
 
 // upstreamPrefix omits a named port, because upstream IDs contain the port number.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"headgate/gateway/compose"
 	"headgate/gateway/failure"
@@ -50,7 +49,7 @@ func FailingPodEvents(
 				if built.IsShadowed(user) {
 					continue
 				}
-				service := findObject(objects, failure.Summary{Kind: "Service", Object: serviceOf(string(backend.Upstream))})
+				service := findObject(objects, failure.Summary{Kind: "Service", Object: backend.Upstream.Service()})
 				add(service, backend.Upstream)
 				if service.Namespace == user.Namespace {
 					add(user, backend.Upstream)
@@ -77,14 +76,8 @@ func describeFailingPods(ctx context.Context, proxy Ejections) map[model.Upstrea
 			messages[model.UpstreamID(summary.Upstream)] = fmt.Sprintf(
 				"%d of %d ready endpoints of Service %s keep refusing connections or failing, such as %s. "+
 					"Check that the selector matches only pods that listen on this port, and that they have a readiness probe.",
-				len(failing), summary.Peers, serviceOf(summary.Upstream), failing[0].Address)
+				len(failing), summary.Peers, model.UpstreamID(summary.Upstream).Service(), failing[0].Address)
 		}
 	}
 	return messages
-}
-
-func serviceOf(upstream string) string {
-	namespace, rest, _ := strings.Cut(upstream, "/")
-	name, _, _ := strings.Cut(rest, "/")
-	return namespace + "/" + name
 }

@@ -2,9 +2,7 @@ package symptoms
 
 import (
 	"fmt"
-	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"headgate/gateway/compose"
@@ -83,9 +81,9 @@ func (u Unserved) find(add func(kind string, key snapshot.Key, message string)) 
 	for _, stream := range streams {
 		owner := snapshot.Key{Namespace: stream.Namespace, Name: stream.Name}
 		for _, backend := range stream.AllBackends() {
-			service := serviceOf(string(backend.Upstream))
+			service := backend.Upstream.Service()
 			switch peers := u.Built.Model.UpstreamNamed(backend.Upstream).PeersInUse(); {
-			case !strings.HasPrefix(service, stream.Namespace+"/"): // An Event reveals nothing about another namespace.
+			case backend.Upstream.Namespace() != stream.Namespace: // An Event reveals nothing about another namespace.
 			case len(peers) == 0 && diagnoses < maxDetailedEvents:
 				diagnoses++
 				add(stream.Kind, owner, describeEmptyPort(stream, backend.Upstream, u.Objects))
@@ -107,10 +105,9 @@ func describeMissingClass(gateway *snapshot.Gateway, classes []*snapshot.Gateway
 }
 
 func describeEmptyPort(stream *model.Stream, upstream model.UpstreamID, objects *snapshot.Snapshot) string {
-	id, _, _ := strings.Cut(string(upstream), "#")
 	why := whyNoEndpoints(failure.Summary{
 		Reason: failure.NoEndpoints, Object: stream.Namespace + "/" + stream.Name,
-		Service: strings.TrimPrefix(serviceOf(id), stream.Namespace+"/"), Port: path.Base(id),
+		Service: upstream.ServiceName(), Port: upstream.Port(),
 	}, stream.Transport, objects)
 	if why == "" {
 		return ""

@@ -3,7 +3,6 @@ package reconcile
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
@@ -20,8 +19,7 @@ func (l *Loop) withLateCheckWarnings(result *compose.Result, objects *snapshot.S
 	}
 	late := map[snapshot.Key]bool{}
 	for check := range result.HealthChecks.All() {
-		namespace, rest, _ := strings.Cut(string(check.Upstream), "/")
-		name, _, _ := strings.Cut(rest, "/")
+		namespace, name := check.Upstream.Namespace(), check.Upstream.ServiceName()
 		late[snapshot.Key{Namespace: namespace, Name: name}] = slices.Contains(delayedNamespaces, namespace)
 	}
 	var problems []problem.Problem

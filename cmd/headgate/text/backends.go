@@ -7,6 +7,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"headgate/gateway/model"
 	"headgate/ops/backends"
 	"headgate/sync/nginx/luapush"
 )
@@ -27,7 +28,7 @@ func Upstreams(w io.Writer, l backends.List) error {
 }
 
 func noEndpointsNote(upstream string) string {
-	if isStream := strings.Contains(upstream, "#tcp") || strings.Contains(upstream, "#udp"); isStream {
+	if model.UpstreamID(upstream).IsStream() {
 		return "no endpoints"
 	}
 	return "no endpoints: 503"

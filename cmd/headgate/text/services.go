@@ -7,6 +7,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"headgate/gateway/model"
 	"headgate/ops/services"
 )
 
@@ -23,7 +24,7 @@ func Services(w io.Writer, list services.List) error {
 		name := s.FullName()
 		portColumns := "-\t-\t-"    // PORT, PODS and METHOD
 		connectionColumns := "-\t-" // OPEN and TOTAL
-		backend, _, _ := strings.Cut(s.Upstream, "#")
+		backend := string(model.UpstreamID(s.Upstream).Plain())
 		switch {
 		case s.MoreServerNames > 0:
 			name += fmt.Sprintf(" (%s %s and %d more)", s.Kind, s.ServerName, s.MoreServerNames)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
@@ -167,9 +166,7 @@ func stickyObjects(current gatewayState) (keys []claim.Key) {
 }
 
 func serviceOf(id model.UpstreamID) snapshot.Key {
-	namespace, rest, _ := strings.Cut(string(id), "/")
-	name, _, _ := strings.Cut(rest, "/")
-	return snapshot.Key{Namespace: namespace, Name: name}
+	return snapshot.Key{Namespace: id.Namespace(), Name: id.ServiceName()}
 }
 
 func (r objectRef) findByUID(s *snapshot.Snapshot) snapshot.Object {

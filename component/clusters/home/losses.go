@@ -292,29 +292,23 @@ func (c *comparison) compareEndpoints() {
 	worksBefore := servingPorts(c.oldHome)
 	worksAfter := servingPorts(c.nextHome)
 	for u := range c.nextHome.result.Model.Upstreams.All() {
-		if worksBefore[servicePortOf(u)] && !worksAfter[servicePortOf(u)] {
+		if worksBefore[u.ID.Plain()] && !worksAfter[u.ID.Plain()] {
 			c.addLoss("endpoints", "Service %s would have no healthy endpoint that gets traffic", serviceOf(u.ID))
 		}
 	}
 	for u := range c.oldHome.result.Model.Upstreams.All() {
 		service := claim.Key{Kind: "Service", Key: serviceOf(u.ID)}
 		existsOnlyInOldHome := findByName(c.oldHome.objects, service) != nil && findByName(c.nextHome.objects, service) == nil
-		if worksBefore[servicePortOf(u)] && existsOnlyInOldHome {
+		if worksBefore[u.ID.Plain()] && existsOnlyInOldHome {
 			c.addLoss("endpoints", "%s does not exist in the new primary cluster", service)
 		}
 	}
 }
 
-// servicePortOf returns an upstream's ID without the "#" suffix that distinguishes variants of the same Service port.
-func servicePortOf(u *model.Upstream) string {
-	port, _, _ := strings.Cut(string(u.ID), "#")
-	return port
-}
-
-func servingPorts(s gatewayState) map[string]bool {
-	serving := map[string]bool{}
+func servingPorts(s gatewayState) map[model.UpstreamID]bool {
+	serving := map[model.UpstreamID]bool{}
 	for u := range s.result.Model.Upstreams.All() {
-		serving[servicePortOf(u)] = serving[servicePortOf(u)] || hasUsableEndpoint(u)
+		serving[u.ID.Plain()] = serving[u.ID.Plain()] || hasUsableEndpoint(u)
 	}
 	return serving
 }

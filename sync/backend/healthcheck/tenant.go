@@ -2,10 +2,7 @@ package healthcheck
 
 import (
 	"cmp"
-	"strings"
 	"time"
-
-	"headgate/gateway/model"
 )
 
 // tenant tracks the health checks of one namespace, so that its slow endpoints cannot delay the checks of other namespaces.
@@ -25,7 +22,7 @@ func (c *Checker) totalSlots() int { return 2 * c.concurrency }
 func (sched *scheduler) tenantOf(p *probe) *tenant {
 	var leastBusy *tenant
 	for id := range p.upstreams {
-		name := namespaceOf(id)
+		name := id.Namespace()
 		t := sched.tenants[name]
 		if t == nil {
 			t = &tenant{name: name}
@@ -43,11 +40,6 @@ func (t *tenant) isLessBusyThan(other *tenant) bool {
 		return t.running < other.running
 	}
 	return cmp.Less(t.name, other.name)
-}
-
-func namespaceOf(id model.UpstreamID) string {
-	name, _, _ := strings.Cut(string(id), "/")
-	return name
 }
 
 func (sched *scheduler) acquireSlot(p *probe) bool {

@@ -75,4 +75,4 @@ func KeyOfTrust(service snapshot.Key) snapshot.Key {
 func KeyOfName(name string) snapshot.Key { return snapshot.Key{Namespace: "#" + ByURL, Name: name} }
 
 // ByURL marks an upstream that comes from a URL instead of a Service. Such an upstream is named after the URL's hostname.
-const ByURL = "url"
+const ByURL = model.URLVariant

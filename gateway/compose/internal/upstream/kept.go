@@ -2,9 +2,7 @@ package upstream
 
 import (
 	"strconv"
-	"strings"
 
-	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -26,15 +24,13 @@ func (st *Stage) Keep(ids []model.UpstreamID) {
 }
 
 func parseID(id model.UpstreamID) (ref Ref, isService bool) {
-	path, variant, _ := strings.Cut(string(id), "#")
-	parts := strings.Split(path, "/")
-	if len(parts) != 3 || strings.HasPrefix(variant, core.ByURL) {
+	port, err := strconv.ParseUint(id.Port(), 10, 16)
+	if err != nil || id.IsURL() {
 		return Ref{}, false
 	}
-	port, err := strconv.ParseUint(parts[2], 10, 16)
-	ref = Ref{Service: snapshot.Key{Namespace: parts[0], Name: parts[1]}, Port: uint16(port), Variant: variant}
-	if !ref.isStream() {
-		ref.Variant = ""
+	ref = Ref{Service: snapshot.Key{Namespace: id.Namespace(), Name: id.ServiceName()}, Port: uint16(port)}
+	if id.IsStream() {
+		ref.Variant = id.Variant()
 	}
-	return ref, err == nil
+	return ref, true
 }
