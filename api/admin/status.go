@@ -308,6 +308,8 @@ type Problem struct {
 	Reason    string `json:"reason"`
 	Message   string `json:"message"`
 	Warning   bool   `json:"warning"` // served anyway
+	// Secret is "namespace/name" of the Secret whose certificate is at fault, if that is known.
+	Secret string `json:"secret,omitempty"`
 }
 
 func (p Problem) Object() string {

@@ -31,6 +31,8 @@ type Problem struct {
 	Consequence string `json:"Consequence"`
 	// Missing is the referenced object that does not exist, or has no usable content yet. It is zero for all other problems.
 	Missing Ref `json:"Missing"`
+	// Secret is the Secret whose certificate is at fault, if the problem is about one.
+	Secret snapshot.Key `json:"Secret,omitzero"`
 }
 
 // New returns a problem of error severity, with the default effect for its reason.
@@ -41,6 +43,11 @@ func New(object Object, field string, reason Reason, message string) Problem {
 func (p Problem) AsWarning() Problem {
 	p.Warning = true
 	p.Effect = Served
+	return p
+}
+
+func (p Problem) AboutSecret(key snapshot.Key) Problem {
+	p.Secret = key
 	return p
 }
 

@@ -55,6 +55,9 @@ type Condition struct {
 	Remedy string `json:"remedy"`
 	// FailureReason is why the requests of a failing route fail, such as "connection-refused", if that is known.
 	FailureReason string `json:"failureReason,omitempty"`
+	// Service is "namespace/name" of the Service that is at fault for a failing route, and ServicePort its port, if they are known.
+	Service     string `json:"service,omitempty"`
+	ServicePort string `json:"servicePort,omitempty"`
 	// ProblemID identifies the problem of an object from which the condition follows, if there is one.
 	ProblemID string `json:"problemId,omitempty"`
 	// GradeFact is set if the condition lowers the host's grade. It names one of the inputs from which package vip/grade computes the

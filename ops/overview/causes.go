@@ -62,21 +62,26 @@ func Causes(status admin.Status, conditions health.List) []Attention {
 
 func explainsMissingEndpoints(p admin.Problem, c health.Condition) bool {
 	return c.FailureReason == string(failure.NoEndpoints) && p.Field == "spec.externalName" && !p.Warning &&
-		strings.Contains(c.Remedy+"/", " "+p.Namespace+"/"+p.Name+"/")
+		c.Service == p.Namespace+"/"+p.Name
 }
 
 // foldUsersOfSecrets turns the warnings of the objects that use an invalid Secret into effects of its own problem. items[i] is problems[i].
-// It compares only namespaces, because no field names the Secret, and so keeps the whole sentence of each warning.
 func foldUsersOfSecrets(problems []admin.Problem, items []Attention) []Attention {
-	secrets := map[string][]*Attention{}
+	var invalidSecrets []int
 	for i, p := range problems {
 		if p.Kind == "Secret" && p.Reason == string(problem.InvalidCertificate) && !p.Warning {
-			secrets[p.Namespace] = append(secrets[p.Namespace], &items[i])
+			invalidSecrets = append(invalidSecrets, i)
 		}
 	}
 	for i, p := range problems {
-		if suspects := secrets[p.Namespace]; len(suspects) == 1 && p.Warning && p.Reason == string(problem.InvalidCertificate) {
-			suspects[0].Effects = append(suspects[0].Effects, items[i].Sentence)
+		if !p.Warning || p.Reason != string(problem.InvalidCertificate) {
+			continue
+		}
+		suspects := slices.DeleteFunc(slices.Clone(invalidSecrets), func(at int) bool {
+			return !mayBeAboutSecret(p, problems[at].Namespace+"/"+problems[at].Name)
+		})
+		if len(suspects) == 1 {
+			items[suspects[0]].Effects = append(items[suspects[0]].Effects, items[i].Sentence)
 			items[i] = Attention{}
 		}
 	}
@@ -103,10 +108,9 @@ func indexOfCause(c health.Condition, all health.List, served admin.Counts) int 
 		return slices.IndexFunc(all, func(other health.Condition) bool { return other.GradeFact != "" })
 	case c.Code == health.NoEndpoints && served.Upstreams == 1:
 		return slices.IndexFunc(all, func(other health.Condition) bool { return other.FailureReason == string(failure.NoEndpoints) })
-	case c.Code == health.RouteFailing && failure.Describe(failure.Reason(c.FailureReason)).AboutBackend:
-		// The remedy names the Service, so this finds the first route to the same Service.
+	case c.Code == health.RouteFailing && c.Service != "":
 		return slices.IndexFunc(all, func(other health.Condition) bool {
-			return other.FailureReason == c.FailureReason && other.Remedy == c.Remedy
+			return other.FailureReason == c.FailureReason && other.Service == c.Service && other.ServicePort == c.ServicePort
 		})
 	}
 	return -1
@@ -148,10 +152,17 @@ func expiringCertificates(status admin.Status) (items []Attention) {
 
 func isExpiry(p admin.Problem) bool { return p.Reason == string(problem.CertificateExpired) }
 
-// mayReportExpiryOf compares only namespaces, because a problem names its Secret in no field but the message.
 func mayReportExpiryOf(p admin.Problem, cert admin.Certificate) bool {
-	namespace, _, _ := strings.Cut(cert.ID, "/")
-	return isExpiry(p) && (namespace == p.Namespace || namespace == claim.IssuedNamespace)
+	return isExpiry(p) && mayBeAboutSecret(p, cert.ID)
+}
+
+// mayBeAboutSecret can compare only namespaces if the problem names no Secret, as none does that comes from 0.6 or older.
+func mayBeAboutSecret(p admin.Problem, secret string) bool {
+	if p.Secret != "" {
+		return p.Secret == secret
+	}
+	namespace, _, _ := strings.Cut(secret, "/")
+	return namespace == p.Namespace || namespace == claim.IssuedNamespace
 }
 
 func howToRenew(secret string, source admin.Source) string {

@@ -8,8 +8,8 @@ import (
 )
 
 func TestABrokenSecretOrServiceIsOneCause(t *testing.T) {
-	failing := health.New(health.RouteFailing, "requests fail").WithRemedy("headgate backends shop/outside/80")
-	failing.FailureReason = "no-endpoints"
+	failing := health.New(health.RouteFailing, "requests fail")
+	failing.FailureReason, failing.Service = "no-endpoints", "shop/outside"
 	causes := Causes(admin.Status{Problems: []admin.Problem{
 		{Kind: "Ingress", Namespace: "shop", Name: "web", Warning: true, Reason: "InvalidCertificate"},
 		{Kind: "Secret", Namespace: "shop", Name: "tls", Reason: "InvalidCertificate"},
@@ -17,5 +17,27 @@ func TestABrokenSecretOrServiceIsOneCause(t *testing.T) {
 	}}, health.List{failing})
 	if len(causes) != 2 || len(causes[0].Effects) != 1 || len(causes[1].Effects) != 1 {
 		t.Errorf("got %+v, want two causes with one effect each", causes)
+	}
+}
+
+func TestEachBrokenSecretGetsItsOwnUsers(t *testing.T) {
+	causes := Causes(admin.Status{Problems: []admin.Problem{
+		{Kind: "Ingress", Namespace: "shop", Name: "web", Warning: true, Reason: "InvalidCertificate", Secret: "shop/second"},
+		{Kind: "Secret", Namespace: "shop", Name: "first", Reason: "InvalidCertificate"},
+		{Kind: "Secret", Namespace: "shop", Name: "second", Reason: "InvalidCertificate"},
+	}}, nil)
+	if len(causes) != 2 || len(causes[0].Effects) != 0 || len(causes[1].Effects) != 1 {
+		t.Errorf("got %+v, want the Ingress as an effect of the second Secret", causes)
+	}
+}
+
+func TestFailingRoutesAreOneCauseOnlyIfTheyNameTheSameService(t *testing.T) {
+	// Release 0.6 names no Service.
+	for service, want := range map[string]int{"shop/web": 1, "": 2} {
+		failing := health.New(health.RouteFailing, "requests fail")
+		failing.FailureReason, failing.Service = "connection-refused", service
+		if causes := Causes(admin.Status{}, health.List{failing.About("a.example"), failing.About("b.example")}); len(causes) != want {
+			t.Errorf("Service %q: got %+v, want %d causes", service, causes, want)
+		}
 	}
 }

@@ -101,18 +101,20 @@ func conditionWithReason(summary failure.Summary, whyClosed WhyClosed) health.Co
 	target := summary.Kind + " " + summary.Object
 	host := strings.Replace(cmp.Or(summary.Host, "example.com"), "*", "www", 1)
 	remedy := "headgate explain " + shell.Quote("https://"+host+"/")
-	var closedReason, problemID string
+	var closedReason, problemID, service, port string
 	if summary.Reason == failure.RouteClosed {
 		closedReason, problemID = whyClosed(traffic.RouteOf(summary))
 		cause = cmp.Or(closedReason, cause)
 		remedy = "headgate routes " + shell.Quote(host)
 	} else if summary.Service != "" && failure.Describe(summary.Reason).AboutBackend {
-		target = "the Service " + summary.Backend()
+		service, port = summary.Backend(), summary.Port
+		target = "the Service " + service
 		remedy = "headgate backends " + shell.Quote(upstreamPrefix(summary))
 	}
 	condition := health.New(health.RouteFailing, "%.0f%% of the requests for %s to %s fail (%s): %s",
 		100*summary.Share(), cmp.Or(summary.Host, "any host"), target, summary.Reason, cause).WithRemedy(remedy).About(summary.Host)
 	condition.FailureReason, condition.ProblemID = string(summary.Reason), problemID
+	condition.Service, condition.ServicePort = service, port
 	return condition
 }
 

@@ -196,7 +196,7 @@ func convertProblems(list []problem.Problem) []admin.Problem {
 func Problem(p problem.Problem) admin.Problem {
 	return admin.Problem{
 		Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name, Origin: p.Object.Origin,
-		Field: p.Field, Reason: string(p.Reason), Message: p.Message, Warning: p.Warning,
+		Field: p.Field, Reason: string(p.Reason), Message: p.Message, Warning: p.Warning, Secret: p.Secret.String(),
 	}
 }
 

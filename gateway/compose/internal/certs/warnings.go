@@ -19,7 +19,7 @@ func (u User) warning(key snapshot.Key, reason problem.Reason, format string, ar
 	if u.Object.Kind != "Secret" {
 		subject += "in Secret " + key.String() + " "
 	}
-	return []problem.Problem{problem.New(u.Object, u.Field, reason, subject+fmt.Sprintf(format, args...)).AsWarning()}
+	return []problem.Problem{problem.New(u.Object, u.Field, reason, subject+fmt.Sprintf(format, args...)).AsWarning().AboutSecret(key)}
 }
 
 // ServedWarnings says why clients may reject the certificate of a Secret that is served.

@@ -185,7 +185,7 @@ func (ib *ingressBuild) certificateOf(c tlsCandidate) model.CertificateID {
 		return ""
 	case err != nil: // The Secret is invalid. Return its ID anyway, because the proxy may still have its last good certificate.
 		ib.Problems = append(ib.Problems, c.ingress.Warning(field, problem.InvalidCertificate, fmt.Sprintf(
-			"Secret %s cannot be used: %v; its last good certificate is served, or the default one if there is none", key, err)))
+			"Secret %s cannot be used: %v; its last good certificate is served, or the default one if there is none", key, err)).AboutSecret(key))
 	}
 	return certs.ID(key)
 }
