@@ -1,12 +1,14 @@
 package migration
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
@@ -146,9 +148,11 @@ func (m *inPlaceMigration) createObjectsAndMigrate(edits []laterEdit, exitCode i
 	deployments := m.cluster.Client.AppsV1().Deployments("shop")
 	deployment, err := deployments.Get(t.Context(), "traefik", metav1.GetOptions{})
 	product.Must(t, err)
-	container := &deployment.Spec.Template.Spec.Containers[0]
-	container.Args = append(container.Args, traefikArguments...)
-	_, err = deployments.Update(t.Context(), deployment, metav1.UpdateOptions{})
+	// An update would conflict with the controller, which writes the Deployment too.
+	args := slices.Concat(deployment.Spec.Template.Spec.Containers[0].Args, traefikArguments)
+	patch, err := json.Marshal([]map[string]any{{"op": "add", "path": "/spec/template/spec/containers/0/args", "value": args}})
+	product.Must(t, err)
+	_, err = deployments.Patch(t.Context(), "traefik", types.JSONPatchType, patch, metav1.PatchOptions{})
 	product.Must(t, err)
 
 	objects := product.Service{Name: "app", Namespace: "shop"}.At(startPod(t, "10.244.2.9:8080", "app")) +
