@@ -15,7 +15,7 @@ var update = flag.Bool("update", false, "rewrite the generated files")
 func TestEveryReasonIsUniqueAndExplained(t *testing.T) {
 	validName := regexp.MustCompile(`^[a-z][a-z0-9-]+$`)
 	seen := map[Reason]bool{}
-	for _, d := range slices.Concat(Reasons(), HandshakeReasons()) {
+	for _, d := range slices.Concat(Reasons(), handshakeReasons()) {
 		if seen[d.Reason] {
 			t.Errorf("%s is listed twice", d.Reason)
 		}
@@ -64,7 +64,7 @@ func luaTable() string {
 		out.WriteString("    },\n")
 	}
 	writeList("requests", Reasons())
-	writeList("handshakes", HandshakeReasons())
+	writeList("handshakes", handshakeReasons())
 	return out.String() + "}\n"
 }
 
@@ -103,7 +103,7 @@ func referencePage() string {
 		fmt.Fprintf(&out, "| `%s` | %s | %s | %s | %s |\n", d.Reason, d.Statuses, d.Class, d.Explanation, d.Advice)
 	}
 	out.WriteString(handshakeIntroduction)
-	for _, d := range HandshakeReasons() {
+	for _, d := range handshakeReasons() {
 		fmt.Fprintf(&out, "| `%s` | %s | %s |\n", d.Reason, d.Explanation, d.Advice)
 	}
 	return out.String()

@@ -94,8 +94,6 @@ type Plan struct {
 	Delta Delta
 }
 
-func (p Plan) IsEmpty() bool { return len(p.Reload) == 0 && !p.Push }
-
 // Diff plans the change from applied to desired. If the content of the dict is uncertain, it plans a push even if it finds no
 // difference, because a committed push makes the content certain again.
 func Diff(applied Applied, desired Desired) Plan {

@@ -204,8 +204,8 @@ func TestDelta(t *testing.T) {
 			if p.Push != tc.wantPush {
 				t.Errorf("Push is %v, want %v", p.Push, tc.wantPush)
 			}
-			if wantEmpty := !tc.wantPush; p.IsEmpty() != wantEmpty {
-				t.Errorf("IsEmpty is %v, want %v", p.IsEmpty(), wantEmpty)
+			if len(p.Reload) > 0 && !tc.wantPush {
+				t.Errorf("the plan reloads for %v", p.Reload)
 			}
 		})
 	}

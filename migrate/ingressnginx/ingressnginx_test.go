@@ -78,7 +78,7 @@ func migrateArchive(t *testing.T, archive *txtar.Archive) *Report {
 		}
 	}
 	for _, f := range archive.Files {
-		in.AddFile(f.Name, f.Data, namespace)
+		addFile(in, f.Name, f.Data, namespace)
 	}
 	result, err := Migrate(in, opts)
 	if err != nil {
@@ -130,7 +130,7 @@ const defaultArgs = "args: [/nginx-ingress-controller]"
 
 func inputOf(text string) *Input {
 	in := NewInput()
-	in.AddFile("in.yaml", []byte(text), "default")
+	addFile(in, "in.yaml", []byte(text), "default")
 	return in
 }
 
@@ -191,7 +191,7 @@ func TestConflictingManifestsNeedUserDecision(t *testing.T) {
 	} {
 		in := NewInput()
 		for _, file := range files {
-			in.AddFile(file.name, []byte(file.content), "default")
+			addFile(in, file.name, []byte(file.content), "default")
 		}
 		r, err := Migrate(in, testOptions())
 		if err != nil {
@@ -335,7 +335,7 @@ data:
 func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
 	// The file name, a flag and a hostname contain HTML. In YAML, "\e[2J" is the escape sequence that clears a terminal.
 	in := NewInput()
-	in.AddFile("<img src=x>.yaml", []byte(deployment("a", `args: [/nginx-ingress-controller, "--<script>\e[2J"]`)+
+	addFile(in, "<img src=x>.yaml", []byte(deployment("a", `args: [/nginx-ingress-controller, "--<script>\e[2J"]`)+
 		`---
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a},
     spec: {ingressClassName: nginx, rules: [{host: "<script>"}]}}`), "default")

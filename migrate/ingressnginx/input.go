@@ -101,14 +101,6 @@ func NewInput() *Input {
 	}
 }
 
-// namespace is the default for objects that have none.
-func (in *Input) AddFile(name string, content []byte, namespace string) {
-	files := &gitops.Files{Namespace: namespace}
-	files.Add(name, content)
-	helmReleases := in.AddFiles(files)
-	in.AddReleases(helmReleases)
-}
-
 // addRaw adds an object of a file. added is false if the object is a duplicate, or of a kind that the migration does not read. It is true
 // for an invalid object, whose errors are then in in.parseErrors.
 func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {

@@ -41,7 +41,7 @@ func TestPrivateControllerBlocksAllClients(t *testing.T) {
 			opts := testOptions()
 			opts.Overrides = c.overrides
 			manifests := strings.NewReplacer("SERVICE", c.service, " HOSTPORT", c.hostPort).Replace(controllerBehindService)
-			in.AddFile("controller.yaml", []byte(manifests), "edge")
+			addFile(in, "controller.yaml", []byte(manifests), "edge")
 			result, err := Migrate(in, opts)
 			if err != nil {
 				t.Fatal(err)
@@ -71,7 +71,7 @@ func TestOnlyThePrivateOfTwoClassesIsBlocked(t *testing.T) {
 		// Each controller gets flags that name its class, and is placed in a namespace that is named after the class.
 		args := "/nginx-ingress-controller, --ingress-class=" + class + ", --controller-class=example.test/" + class
 		fill := strings.NewReplacer("SERVICE", service, " HOSTPORT", "", "/nginx-ingress-controller", args)
-		in.AddFile(class+".yaml", []byte(fill.Replace(controllerBehindService)), class)
+		addFile(in, class+".yaml", []byte(fill.Replace(controllerBehindService)), class)
 	}
 	result, err := Migrate(in, testOptions())
 	if err != nil {

@@ -55,7 +55,7 @@ func TestNetworkPoliciesAreReported(t *testing.T) {
 			fill := strings.NewReplacer("SERVICE", "type: LoadBalancer", " HOSTPORT", "", controllerBinary, controllerBinary+c.extraFlag)
 			in := NewInput()
 			const defaultNamespace = "edge"
-			in.AddFile("all.yaml", []byte(fill.Replace(controllerBehindService)+c.objects), defaultNamespace)
+			addFile(in, "all.yaml", []byte(fill.Replace(controllerBehindService)+c.objects), defaultNamespace)
 			r, err := Migrate(in, testOptions())
 			if err != nil {
 				t.Fatal(err)

@@ -159,3 +159,10 @@ configMapGenerator: [{name: ingress-nginx-controller, namespace: ingress-nginx, 
 		})
 	}
 }
+
+// namespace is the default for objects that have none.
+func addFile(in *Input, name string, content []byte, namespace string) {
+	files := &gitops.Files{Namespace: namespace}
+	files.Add(name, content)
+	in.AddReleases(in.AddFiles(files))
+}

@@ -79,7 +79,7 @@ func newGatewayWriter(w *Writer) *gatewayWriter {
 
 // StatusChanged tells the Writer that an object's status has changed in the cluster, and may need correcting. It does not block.
 func (w *Writer) StatusChanged(kind string, key snapshot.Key) {
-	if _, isLeader := w.leader.state(); isLeader {
+	if w.leader.leads() {
 		g := w.gateways
 		g.lock.Lock()
 		g.changedInCluster[workItem{kind, key}] = struct{}{}
@@ -115,7 +115,7 @@ func (g *gatewayWriter) dispatch(ctx context.Context) {
 			return
 		case <-g.changed:
 		}
-		if _, isLeader := g.leader.state(); isLeader {
+		if g.leader.leads() {
 			g.dispatchLatest()
 		}
 	}
@@ -215,7 +215,7 @@ func (g *gatewayWriter) runWorker(ctx context.Context, queue workQueue) {
 
 // If requeueAfter is not zero, the item must be synced again after that time, even without a change.
 func (g *gatewayWriter) syncItem(ctx context.Context, item workItem) (requeueAfter time.Duration, err error) {
-	if _, isLeader := g.leader.state(); !isLeader || ctx.Err() != nil {
+	if !g.leader.leads() || ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)

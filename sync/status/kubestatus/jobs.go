@@ -127,7 +127,7 @@ func (w *Writer) runJobs(ctx context.Context, jobs []job, tracker *writeTracker)
 		})
 	}
 	for _, j := range jobs {
-		_, isLeader := w.leader.state()
+		isLeader := w.leader.leads()
 		mayWrite := isLeader || j.anyHost
 		if mayWrite && ctx.Err() == nil {
 			queue <- j

@@ -380,8 +380,8 @@ func TestRunWaitsForAClientAndEnds(t *testing.T) {
 		if err := w.Run(ctx); err != nil {
 			t.Error(err)
 		}
-		if identity, isLeader := w.Leader(); identity != "" || isLeader {
-			t.Errorf("leader %q, %v", identity, isLeader)
+		if w.leader.leads() {
+			t.Error("the host leads")
 		}
 	})
 }

@@ -24,19 +24,12 @@ type leadership struct {
 	// isOrWasLastLeader is like isLeader, but stays true when the host releases the Lease at shutdown. Only losing the Lease resets it.
 	// After the shutdown, it identifies the one host that may clear the addresses from the statuses.
 	isOrWasLastLeader bool
-	identity          string // of the current leader
 }
 
-func (l *leadership) state() (string, bool) {
+func (l *leadership) leads() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.identity, l.isLeader
-}
-
-func (l *leadership) setLeaderIdentity(identity string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.identity = identity
+	return l.isLeader
 }
 
 // client-go announces the start of leadership from a separate goroutine, so leadership may already have ended. ctx is cancelled in that
@@ -127,7 +120,6 @@ func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElect
 			}
 		},
 		OnNewLeader: func(identity string) {
-			w.leader.setLeaderIdentity(identity)
 			if identity != w.config.Identity {
 				w.log.Info("another host writes status and Events", "host", identity)
 			}

@@ -40,7 +40,7 @@ func TestAFrozenAPIServerDoesNotHoldUpTheStop(t *testing.T) {
 			}
 			// The server freezes after one second. The host is stopped frozenFor plus another second later.
 			time.AfterFunc(time.Second, func() {
-				if _, leads := w.Leader(); !leads {
+				if !w.leader.leads() {
 					t.Error("the host has not got the Lease")
 				}
 				server.frozen.Store(true)

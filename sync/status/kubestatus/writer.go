@@ -284,9 +284,6 @@ func (w *Writer) publishingSettings() ([]networkingv1.IngressLoadBalancerIngress
 	return w.addresses, w.clearOnStop
 }
 
-// Leader returns the identity of the last known leader, or "" if there is none yet, and whether that is this process.
-func (w *Writer) Leader() (identity string, isSelf bool) { return w.leader.state() }
-
 func (w *Writer) Identity() string { return w.config.Identity }
 
 func (w *Writer) wakeLoop() { wakeup.Send(w.wake) }
@@ -348,7 +345,7 @@ func (w *Writer) writeLoop(ctx context.Context) {
 // writeBatch returns when the next batch is due, or zero if only a change can make one due.
 func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Time {
 	now := time.Now()
-	_, isLeader := w.leader.state()
+	isLeader := w.leader.leads()
 	var jobs []job
 	var moreJobsAt time.Time
 	w.mu.Lock()

@@ -224,13 +224,19 @@ var testedElsewhere = map[failure.Reason]string{
 
 func TestEveryFailureReasonIsTested(t *testing.T) {
 	cases := slices.Concat(gatewayCases(), backendCases())
-	for _, definition := range slices.Concat(failure.Reasons(), failure.HandshakeReasons()) {
-		if slices.ContainsFunc(cases, func(c failureCase) bool { return c.reason == definition.Reason }) {
+	generated := product.Read(t, "../../../lua/headgate/telemetry/reason_list.lua")
+	listed := regexp.MustCompile(`\["([a-z0-9-]+)"\]`).FindAllStringSubmatch(generated, -1)
+	if len(listed) <= len(failure.Reasons()) {
+		t.Fatalf("found %d reasons, want those of requests and of handshakes", len(listed))
+	}
+	for _, match := range listed {
+		reason := failure.Reason(match[1])
+		if slices.ContainsFunc(cases, func(c failureCase) bool { return c.reason == reason }) {
 			continue
 		}
-		file, quotedReason := testedElsewhere[definition.Reason], `"`+string(definition.Reason)+`"`
+		file, quotedReason := testedElsewhere[reason], `"`+string(reason)+`"`
 		if file == "" || !strings.Contains(product.Read(t, file), quotedReason) {
-			t.Errorf("no test causes the reason %s", definition.Reason)
+			t.Errorf("no test causes the reason %s", reason)
 		}
 	}
 }

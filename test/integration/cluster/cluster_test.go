@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -234,8 +235,8 @@ func (e *edgeHost) update(change func()) {
 func (e *edgeHost) awaitLeadership(t *testing.T) {
 	t.Helper()
 	product.Eventually(t, func() error {
-		if identity, isLeader := e.writer.Leader(); !isLeader {
-			return fmt.Errorf("%s leads", identity)
+		if log := e.log.String(); strings.LastIndex(log, "this host writes status") <= strings.LastIndex(log, "this host no longer writes") {
+			return fmt.Errorf("%s does not lead", e.writer.Identity())
 		}
 		return nil
 	})

@@ -187,8 +187,8 @@ func testLeaderHandover(t *testing.T, cluster *apiserver.Cluster) {
 	first.awaitLeadership(t)
 	second := startEdgeHost(t, kubeconfig, "host-2", clearOnStop)
 	product.Eventually(t, func() error {
-		if identity, isLeader := second.writer.Leader(); isLeader || identity != "host-1" {
-			return fmt.Errorf("host-2 sees %q lead, itself: %v", identity, isLeader)
+		if log := second.log.String(); !strings.Contains(log, `"another host writes status and Events" host=host-1`) {
+			return fmt.Errorf("host-2 does not see host-1 lead:\n%s", log)
 		}
 		return nil
 	})
