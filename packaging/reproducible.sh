@@ -4,7 +4,7 @@ umask 022
 export TZ=UTC LC_ALL=C
 
 if [ -z "${PACKAGE_VERSION:-}" ]; then PACKAGE_VERSION=$(packaging/version.sh); fi
-if [ -z "${SOURCE_DATE_EPOCH:-}" ]; then SOURCE_DATE_EPOCH=$(git log -1 --format=%ct); fi
+if [ -z "${SOURCE_DATE_EPOCH:-}" ]; then SOURCE_DATE_EPOCH=$(packaging/version.sh --time); fi
 export PACKAGE_VERSION SOURCE_DATE_EPOCH
 # Use exactly this Go release even if a newer one is installed, because each release produces a different binary.
 GOTOOLCHAIN=$(sed -n 's/^toolchain //p' go.mod)

@@ -1,13 +1,26 @@
 #!/usr/bin/env bash
-# Prints the version of the binary and of the packages. In a checkout of git it is the release, the number of commits and the commit,
-# such as 0.6.0+3100.g0123456789ab, so that dpkg and rpm take each later commit for an upgrade. Elsewhere it is the release alone.
+# Prints the version of the binary and of the packages: the release, the commit's time and the commit, such as
+# 0.7.0+1798955361.g0123456789ab. The time makes dpkg and rpm take a later commit for an upgrade, and needs no tags and no history.
+# A copy of the files that is neither a clone nor made by `git archive` has the release alone.
+#
+#   packaging/version.sh --time   prints the commit's time instead, in Unix seconds, or 0 if it is unknown
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-release=0.7.0
+# `git archive` fills in the second line.
+{ read -r release && read -r seconds commit; } <cmd/headgate/cli/release.txt
+changed=
 
-if [ -e .git ] && commit=$(git describe --always --abbrev=12 --exclude '*' --dirty=.dirty 2>/dev/null); then
-  echo "$release+$(git rev-list --count HEAD).g$commit"
-else
+if [ -e .git ] && stamp=$(git log -1 --no-show-signature --format='%ct %H' 2>/dev/null); then
+  read -r seconds commit <<<"$stamp"
+  [ -z "$(git status --porcelain --untracked-files=no)" ] || changed=.dirty
+fi
+[[ $seconds =~ ^[0-9]+$ ]] || seconds=0
+
+if [ "${1:-}" = --time ]; then
+  echo "$seconds"
+elif [ "$seconds" = 0 ]; then
   echo "$release"
+else
+  echo "$release+$seconds.g${commit:0:12}$changed"
 fi

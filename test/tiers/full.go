@@ -27,6 +27,7 @@ func fullPieces(packages testPackages) []piece {
 		{name: "ansible", stages: []stage{labStage("Ansible", 1, job{pkg: "test/system/ansible"})}},
 		manualPiece(),
 		{name: "dependencies", stages: []stage{{name: "dependencies", parallel: 2, jobs: makeJobs("vulncheck", "programs-lint")}}},
+		{name: "builds", stages: []stage{{name: "ways to build", parallel: 1, jobs: testJobs("test/integration/builds")}}},
 	}
 }
 

@@ -31,7 +31,7 @@ func TestVersionIsHigherThanAllReleases(t *testing.T) {
 		t.Fatal(err)
 	}
 	for tag, build := range releases {
-		// A build from git has the version RELEASE+COMMIT_COUNT.gHASH. For the tag "0.3", build.version is "0.3.0+1319.g97204fd18995".
+		// Up to 0.6, a build from git had the version RELEASE+COMMIT_COUNT.gHASH, such as "0.3.0+1319.g97204fd18995".
 		// Even a build with a much higher commit count must sort below the current release.
 		withHighCommitCount := tag + ".0+9999.gffffffffffff"
 		for _, earlier := range []string{build.version, tag, withHighCommitCount} {
