@@ -30,7 +30,7 @@ RUN_TIER_WITH_PROXY = proxy=$(or $(abspath $(PROXY)),$$(scripts/debian-nginx.sh 
 	$(TIERS) -proxy "$$proxy" $@
 
 ##@ Every day
-.PHONY: run build check test test-package generate help check-tree
+.PHONY: run build check test test-e2e test-package generate help check-tree
 
 run: ## install what is needed, build, and show the quick start on 127.0.0.1:8080 and :8443
 	@scripts/install-deps.sh run
@@ -56,7 +56,9 @@ check check-tree:
 	@$(MAKE) build
 	@$(RUN_TIER)
 
-test: ## run the unit tests, the Lua specs, and the binary with real nginx (no root needed)
+test: ## run the unit tests, the Lua specs, and a short run of the binary with real nginx (no root needed)
+test-e2e: ## run all other tests of the binary with real nginx on one host (no root needed)
+test test-e2e:
 	@scripts/install-deps.sh test
 	@$(MAKE) build
 	@$(RUN_TIER)

@@ -15,7 +15,7 @@ import (
 
 const modulePrefix = "headgate/"
 
-// integrationSuffix ends the name of a test that shares the fixtures of a fast package, but is too slow for `make test`.
+// integrationSuffix ends the name of a test that shares the fixtures of a fast package, but is too slow for CI.
 const integrationSuffix = "_Integration"
 
 var testDeclaration = regexp.MustCompile(`(?m)^func (Test\w*|Fuzz\w*)\(\w+ \*testing\.[TF]\)`)

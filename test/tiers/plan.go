@@ -46,6 +46,7 @@ func plan(packages testPackages) []tier {
 		checkTier("check", packages, makeJobs("unit", "lua-test")),
 		checkTier("check-tree", packages, nil),
 		basicTier(packages),
+		endToEndTier(packages),
 		{name: "test-proofs", complete: true, pieces: proofs(packages)},
 		{name: "test-full", complete: true, pieces: fullPieces(packages)},
 		{name: "test-proxy", pieces: []piece{proxyPiece()}},
@@ -83,17 +84,28 @@ func checkTier(name string, packages testPackages, unitTests []job) tier {
 	}}}}
 }
 
+// quickSuite is the one suite of test/e2e that `make test` runs.
+const quickSuite = "test/e2e/quickstart"
+
 func basicTier(packages testPackages) tier {
-	kit := packages.below("test/kit").without(kernelUnitTests).without(kitWithServers)
-	jobs := slices.Concat(
-		makeJobs("lua-test"), packages.below("test/e2e").fastJobs(), kit.fastJobs(), testJobs("test/tiers"), packages.units().fastJobs())
+	units := packages.units().where(func(p testPackage) bool { return !strings.HasPrefix(p.folder, "bench/") })
+	jobs := slices.Concat(makeJobs("lua-test"), testJobs(quickSuite), units.fastJobs())
 	// The other tests of this package need root, but CI must guard the choice of the connections that are reset.
 	jobs = append(jobs, only("sync/backend/noderoutes", "TestOnlyTheProxysConnectionsToBackendsMayBeAborted"))
+	return unprivilegedTier("test", "unit tests, and the binary with nginx", jobs)
+}
+
+func endToEndTier(packages testPackages) tier {
+	kit := packages.below("test/kit").without(kernelUnitTests).without(kitWithServers)
+	jobs := slices.Concat(
+		packages.below("test/e2e").without(quickSuite).fastJobs(), kit.fastJobs(), testJobs("test/tiers"), packages.below("bench").fastJobs())
+	return unprivilegedTier("test-e2e", "the binary with nginx, and the tools of the tests", jobs)
+}
+
+func unprivilegedTier(name, description string, jobs []job) tier {
 	// A job runs up to four tests at a time, so it fills a core. More jobs would end no sooner, and would starve processes for seconds.
 	parallel := min(max(runtime.GOMAXPROCS(0), 2), 4)
-	return tier{name: "test", pieces: []piece{{stages: []stage{
-		{name: "unit tests, and the binary with nginx", parallel: parallel, jobs: jobs},
-	}}}}
+	return tier{name: name, pieces: []piece{{stages: []stage{{name: description, parallel: parallel, jobs: jobs}}}}}
 }
 
 // buildStage takes make targets that are separated by spaces.

@@ -63,7 +63,7 @@ func runsWhole(j job, test string) bool {
 	return (len(j.only) == 0 || slices.Contains(j.only, test)) && !slices.ContainsFunc(j.except, isPartOfTest)
 }
 
-var gateTiers = []string{"check-tree", "test", "test-proofs"}
+var gateTiers = []string{"check-tree", "test", "test-e2e", "test-proofs"}
 
 // A job with another nginx does not count, because the packages depend on the distribution's.
 func TestEveryTestBelongsToTheGateOrToAPiece(t *testing.T) {
@@ -132,7 +132,7 @@ func TestEveryListedMakeTargetExists(t *testing.T) {
 
 func TestCIRunsTheGateAndNothingMore(t *testing.T) {
 	got := submatches(t, ".ci/run", `(?m)^[^#\n]*\bmake (.+)$`)
-	if want := []string{"build", "check-tree", "tidy-check", "test", "test-proofs"}; !slices.Equal(got, want) {
+	if want := []string{"build", "check-tree", "tidy-check", "test", "test-e2e", "test-proofs"}; !slices.Equal(got, want) {
 		t.Errorf(".ci/run calls make with %v, want %v", got, want)
 	}
 }

@@ -4,7 +4,7 @@ package main
 const bootProofs = `TestUpgradeOfAPair TestAnsibleSetsUpAndUpgradesTwoHosts
 	TestVersionIsHigherThanAllReleases TestConffilesNeverChange TestMaintainerScriptsAreShort TestPackageContainsRequiredFiles`
 
-// proofs returns what CI runs after `make test`: one scenario with each real counterpart. CI must stay within 30 minutes with warm caches,
+// proofs returns what CI runs last: one scenario with each real counterpart. CI must stay within 30 minutes with warm caches,
 // so a test joins this list only if another leaves it.
 func proofs(packages testPackages) []piece {
 	withoutKubernetes := packages.where(func(p testPackage) bool { return !p.usesKubernetes })

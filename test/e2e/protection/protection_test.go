@@ -70,7 +70,7 @@ const firstFocusedSeed = 1_000_000_000
 func isFocused(seed uint64) bool { return seed >= firstFocusedSeed && seed < firstPolicySeed }
 
 var (
-	// quickPlans fit into the time of `make test`: one run with conflicting objects, and one with sites that combine features.
+	// quickPlans fit into the time of CI: one run with conflicting objects, and one with sites that combine features.
 	quickPlans = []plan{
 		{source: sourceFolder, seed: 37, scenarioCount: 24},
 		{source: sourceFolder, seed: firstSiteSeed + 3, scenarioCount: 15},

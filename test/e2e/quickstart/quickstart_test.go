@@ -1,6 +1,6 @@
 // Package quickstart tests scripts/quickstart.sh, the first command in the README. It checks the script's example requests, that an
 // edited manifest takes effect, and that the script cleans up after itself. It runs the real binary and nginx on the script's fixed
-// ports.
+// ports. It is also the short run of `make test`, so it has one case each of Gateway API and of access control.
 package quickstart
 
 import (
@@ -190,7 +190,7 @@ func (r *scriptRun) findProcess(t *testing.T, words string) int {
 }
 
 func getStatus(ctx context.Context, host, path string) int {
-	return httpclient.Client{Timeout: 2 * time.Second}.Get(ctx, "http://127.0.0.1:8080"+path, "Host: "+host).Status
+	return httpclient.Client{}.Get(ctx, "http://127.0.0.1:8080"+path, "Host: "+host).Status
 }
 
 func awaitStatus(t *testing.T, host, path string, want int) {
