@@ -132,7 +132,7 @@ arch: ## test only the rules of the architecture
 	$(GO_ENV) go test ./test/check/arch/...
 
 lua-test: ## run the Lua specs (busted under LuaJIT)
-	cd lua && luajit /usr/bin/busted
+	cd lua && luajit "$$(command -v busted)"
 
 generate-check: ## fail when a generated file is not what `make generate` writes
 	@scripts/generate-check.sh

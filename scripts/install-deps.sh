@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that one make target needs. If nothing is missing, it needs neither root nor the network.
-# An ordinary user installs through sudo; without sudo, the script prints the command for root.
+# An ordinary user installs through sudo; without sudo, the script prints the command for root. Without apt, it only checks for programs.
 #
 #   scripts/install-deps.sh run           for `make run`: nginx with Lua, curl and openssl
 #   scripts/install-deps.sh recording     for `make demo-recording`
@@ -24,8 +24,8 @@ run_packages=(
 )
 # nginx's Lua module needs OpenResty's LuaJIT. Debian 13 calls it luajit, and older releases luajit2. There, the package
 # luajit pushes the module out, and so does wrk unless it is installed together with luajit2.
-luajit=luajit2
-if grep -qsx 'VERSION_CODENAME=trixie' /etc/os-release; then luajit=luajit; fi
+luajit=luajit
+if grep -qsE '^(bookworm|12\.)' /etc/debian_version || grep -qsE '^(VERSION|UBUNTU)_CODENAME=noble$' /etc/os-release; then luajit=luajit2; fi
 test_packages=(
   "$luajit" lua-busted gcc libc6-dev jq
   libnginx-mod-http-modsecurity modsecurity-crs libnginx-mod-http-brotli-filter
@@ -65,10 +65,30 @@ require_go() {
 
 wanted_go() { sed -n 's/^go //p' "$root/go.mod"; }
 
-require_debian() {
-  command -v apt-get >/dev/null && command -v dpkg-query >/dev/null && return
-  die "this is not Debian or Ubuntu (no apt-get): install by hand nginx with its Lua module" \
-    "(or OpenResty), curl and openssl, then run 'make build' and 'scripts/quickstart.sh'"
+# Prints the programs by which a package is recognized on another distribution. Any one of them will do. It prints nothing for a library
+# or an optional package: headgate names a missing Lua library when it starts, and a test says what it lacks when it skips itself.
+programs_of() {
+  case "$1" in
+    nginx) echo nginx openresty /usr/local/openresty/nginx/sbin/nginx ;;
+    procps) echo pgrep ;;
+    iproute2) echo ss ;;
+    luajit | luajit2) echo luajit ;;
+    lua-busted) echo busted ;;
+    lua-check) echo luacheck ;;
+    nodejs) echo node ;;
+    curl | openssl | gcc | jq | shellcheck | npm) echo "$1" ;;
+  esac
+}
+
+require_programs() {
+  local package programs absent=()
+  for package in "$@"; do
+    read -ra programs <<<"$(programs_of "$package")"
+    [ ${#programs[@]} -eq 0 ] || PATH=$PATH:/usr/sbin:/sbin command -v "${programs[@]}" >/dev/null || absent+=("${programs[0]}")
+  done
+  [ ${#absent[@]} -eq 0 ] ||
+    die "these programs are missing: ${absent[*]}. Install them with your package manager, and try again." \
+      "nginx needs its Lua module with lua-resty-core, lua-resty-lrucache and lua-cjson; OpenResty has them all."
 }
 
 installed() {
@@ -148,7 +168,10 @@ esac
 
 # Only make needs Go. When root installs on behalf of a user, Go is often not on its PATH.
 [ -z "${MAKELEVEL:-}" ] || require_go
-require_debian
+if ! command -v apt-get >/dev/null || ! command -v dpkg-query >/dev/null; then
+  require_programs "${packages[@]}"
+  exit 0
+fi
 
 missing=()
 for package in "${packages[@]}"; do

@@ -21,6 +21,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
 )
 
@@ -123,6 +124,9 @@ func waitForMembers(t *testing.T, names string, hosts ...*testHost) {
 func TestHostsFindEachOtherAndTheirMetadata(t *testing.T) {
 	for name, address := range map[string]string{"IPv4": "127.0.0.1:0", "IPv6": "[::1]:0"} {
 		t.Run(name, func(t *testing.T) {
+			if name == "IPv6" {
+				needs.OrSkip(t, needs.IPv6())
+			}
 			secret := NewSecret()
 			bind := func(c *Config) { c.Bind = netip.MustParseAddrPort(address) }
 			a := startHost(t, hostSpec{"a", secret, bind})

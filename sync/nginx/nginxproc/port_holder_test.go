@@ -13,37 +13,43 @@ import (
 	"time"
 
 	hostprocess "headgate/internal/process"
+	"headgate/test/kit/needs"
 )
 
-func TestHolderOf(t *testing.T) {
-	for _, address := range []string{"127.0.0.1:0", "[::1]:0"} {
-		l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", address)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = l.Close() })
-		bound := netip.MustParseAddrPort(l.Addr().String())
-		h, ok := HolderOf(bound)
-		if !ok || h.PID != os.Getpid() {
-			t.Errorf("%s: the holder is %+v (found: %t), want this process", address, h, ok)
-		}
-		if h.Name != hostprocess.ByPID(os.Getpid()).Name() || h.User == "" {
-			t.Errorf("%s: the holder is %+v, want this program's name and a user", address, h)
-		}
-		// The listener also blocks the wildcard address with the same port.
-		wildcard := netip.AddrPortFrom(netip.IPv4Unspecified(), bound.Port())
-		if bound.Addr().Is6() {
-			wildcard = netip.AddrPortFrom(netip.IPv6Unspecified(), bound.Port())
-		}
-		if h, ok := HolderOf(wildcard); !ok || h.PID != os.Getpid() {
-			t.Errorf("%s: %+v, %t", wildcard, h, ok)
-		}
-		if err := l.Close(); err != nil {
-			t.Fatal(err)
-		}
-		if h, ok := HolderOf(bound); ok {
-			t.Errorf("%s is free, but its holder is reported as %+v", bound, h)
-		}
+func TestHolderOf(t *testing.T) { testHolderOf(t, "127.0.0.1:0") }
+
+func TestHolderOfAnIPv6Port(t *testing.T) {
+	needs.OrSkip(t, needs.IPv6())
+	testHolderOf(t, "[::1]:0")
+}
+
+func testHolderOf(t *testing.T, address string) {
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	bound := netip.MustParseAddrPort(l.Addr().String())
+	h, ok := HolderOf(bound)
+	if !ok || h.PID != os.Getpid() {
+		t.Errorf("%s: the holder is %+v (found: %t), want this process", address, h, ok)
+	}
+	if h.Name != hostprocess.ByPID(os.Getpid()).Name() || h.User == "" {
+		t.Errorf("%s: the holder is %+v, want this program's name and a user", address, h)
+	}
+	// The listener also blocks the wildcard address with the same port.
+	wildcard := netip.AddrPortFrom(netip.IPv4Unspecified(), bound.Port())
+	if bound.Addr().Is6() {
+		wildcard = netip.AddrPortFrom(netip.IPv6Unspecified(), bound.Port())
+	}
+	if h, ok := HolderOf(wildcard); !ok || h.PID != os.Getpid() {
+		t.Errorf("%s: %+v, %t", wildcard, h, ok)
+	}
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if h, ok := HolderOf(bound); ok {
+		t.Errorf("%s is free, but its holder is reported as %+v", bound, h)
 	}
 }
 

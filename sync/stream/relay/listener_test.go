@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
 )
 
@@ -16,6 +17,7 @@ import (
 // address. A stream must also be able to listen on an address that this host does not have, such as 192.0.2.1. UDP replies must come from
 // the address that the client sent to.
 func TestSpecificAndWildcardAddressesShareAPort(t *testing.T) {
+	needs.OrSkip(t, needs.IPv6())
 	env, namespace := testEnv{T: t}, netns.New(t)
 	var table Table
 	for _, transport := range []model.Transport{model.TCP, model.UDP} {

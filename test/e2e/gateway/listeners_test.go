@@ -14,6 +14,7 @@ import (
 	"headgate/config"
 	"headgate/sync/assemble"
 	"headgate/test/kit/httpclient"
+	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
 )
 
@@ -194,6 +195,7 @@ const unreachableKubeconfig = `{apiVersion: v1, kind: Config, current-context: c
 
 // After nginx's master process is killed, the daemon must not mistake nginx's remaining IPv6 socket for a port conflict.
 func TestIPv6ListenerSurvivesNginxMasterCrash(t *testing.T) {
+	needs.OrSkip(t, needs.IPv6())
 	t.Parallel()
 	s := newSite(t).withAddress("::1")
 	s.startOwnDaemon(`listeners: {http: ["[::1]:8130"], https: []}`)

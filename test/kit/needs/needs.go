@@ -5,6 +5,7 @@ package needs
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"testing"
@@ -26,6 +27,15 @@ func Programs(names ...string) error {
 		}
 	}
 	return nil
+}
+
+// IPv6 returns an error unless a program can listen on ::1.
+func IPv6() error {
+	listener, err := net.ListenTCP("tcp6", &net.TCPAddr{IP: net.IPv6loopback})
+	if err != nil {
+		return fmt.Errorf("the test needs IPv6: %w", err)
+	}
+	return listener.Close()
 }
 
 // File returns an error if a file or folder is missing. The error recommends command, which creates it.
