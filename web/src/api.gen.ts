@@ -742,6 +742,7 @@ export interface AdminProblem {
   reason: string;
   message: string;
   warning: boolean;
+  secret?: string;
 }
 
 export interface AdminProblemPage {
@@ -1400,6 +1401,8 @@ export interface HealthCondition {
   message: string;
   remedy: string;
   failureReason?: string;
+  service?: string;
+  servicePort?: string;
   problemId?: string;
   gradeFact?: string;
   gradeDetail?: string;
