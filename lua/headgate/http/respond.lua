@@ -53,11 +53,11 @@ function _M.remove_mark(ngx)
     end
 end
 
---- Turn the current response into an error, in the header filter phase. A response of Lua is changed in place. Any other is replaced by
--- nginx's error page, for which nginx runs that phase again.
-function _M.fail_in_header_filter(ngx, status)
+--- Turn the response that Lua is sending into an error, in the header filter phase.
+-- @treturn boolean false if the response is not Lua's, and so is unchanged
+function _M.fail_in_place(ngx, status)
     if not is_sending_headers then
-        return ngx.exit(status)
+        return false
     end
     for name in pairs(ngx.resp.get_headers(0)) do
         ngx.header[name] = nil
@@ -66,6 +66,7 @@ function _M.fail_in_header_filter(ngx, status)
     ngx.status = status
     ngx.header["Content-Type"] = "text/plain; charset=utf-8"
     ngx.header["Content-Length"] = #failure_body
+    return true
 end
 
 return _M

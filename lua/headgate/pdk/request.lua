@@ -305,8 +305,7 @@ local function add_response_methods(request, deps)
 
     -- Turn the response into an error, in a header hook.
     function request.replace_response(_, status, reason)
-        reasons.set(ngx, reason)
-        respond.fail_in_header_filter(ngx, status)
+        reasons.fail_in_header_filter(ngx, status, reason)
         return true
     end
 

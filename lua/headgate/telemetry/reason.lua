@@ -2,6 +2,7 @@
 -- variable $headgate_reason, which survives internal redirects and which the access log reads.
 -- To add a reason, edit gateway/failure/reasons.go and run `make generate`.
 local KNOWN = require("headgate.telemetry.reason_list").requests
+local respond = require "headgate.http.respond"
 
 local _M = {}
 
@@ -24,6 +25,15 @@ end
 function _M.exit(ngx, status, reason)
     _M.set(ngx, reason)
     return ngx.exit(status)
+end
+
+--- Turn the current response into an error, in the header filter phase. A response of Lua is changed in place. Any other is replaced by
+-- nginx's error page, for which nginx runs that phase again.
+function _M.fail_in_header_filter(ngx, status, reason)
+    _M.set(ngx, reason)
+    if not respond.fail_in_place(ngx, status) then
+        return ngx.exit(status)
+    end
 end
 
 return _M

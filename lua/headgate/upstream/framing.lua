@@ -3,7 +3,6 @@
 --   * The backend sends something that is not HTTP. nginx forwards it as the body of an HTTP/0.9 response.
 -- A client that reuses its connection, such as a CDN, would mistake those bytes for the response to another request.
 
-local respond = require "headgate.http.respond"
 local NO_HTTP = require("headgate.upstream.peers").NO_HTTP
 local reasons = require "headgate.telemetry.reason"
 
@@ -29,8 +28,7 @@ function _M.new(deps)
             -- After an HTTP/0.9 response, nginx sends no headers, not even for an error page. So close the connection, with ngx.ERROR.
             return reasons.exit(ngx, ngx.ERROR, "invalid-response")
         end
-        reasons.set(ngx, "invalid-response")
-        return respond.fail_in_header_filter(ngx, BAD_GATEWAY)
+        return reasons.fail_in_header_filter(ngx, BAD_GATEWAY, "invalid-response")
     end
 end
 
