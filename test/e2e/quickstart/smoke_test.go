@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/netip"
 	"os"
 	"testing"
 
@@ -16,7 +17,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // site has an Ingress with TLS and an allowlist, and an HTTPRoute. Both lead to one Service.
-func site(service, allowed string) string {
+func site(g *product.Gateway, service, allowed string) string {
 	return fmt.Sprintf(`---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -31,13 +32,13 @@ spec:
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata: {name: edge}
-spec: {gatewayClassName: edge, listeners: [{name: http, protocol: HTTP, port: 80}]}
+spec: {gatewayClassName: edge, listeners: [{name: http, protocol: HTTP, port: %[3]d}]}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {name: blog}
 spec: {parentRefs: [{name: edge}], hostnames: [blog.test], rules: [{backendRefs: [{name: %[1]s, port: 80}]}]}
-`, service, allowed)
+`, service, allowed, netip.MustParseAddrPort(g.HTTP).Port())
 }
 
 func TestRoutesAndAccessControlChangeWithoutAReload(t *testing.T) {
@@ -45,7 +46,7 @@ func TestRoutesAndAccessControlChangeWithoutAReload(t *testing.T) {
 	certificate := product.Issue(t, nil, "shop", "shop.test")
 	g.Write("base.yaml", product.Class("edge"), product.TLSSecret("tls", certificate),
 		product.Service{Name: "blue"}.At(backend.Start(t, "blue").Address), product.Service{Name: "green"}.At(backend.Start(t, "green").Address))
-	g.Write("site.yaml", site("blue", "127.0.0.1/32"))
+	g.Write("site.yaml", site(g, "blue", "127.0.0.1/32"))
 	g.Start()
 	reloads := g.Settle(t).Reloads
 
@@ -67,7 +68,7 @@ func TestRoutesAndAccessControlChangeWithoutAReload(t *testing.T) {
 	}
 	expect("blue", "127.0.0.1", "127.0.0.2")
 
-	g.Write("site.yaml", site("green", "127.0.0.2/32"))
+	g.Write("site.yaml", site(g, "green", "127.0.0.2/32"))
 	if after := g.Settle(t).Reloads; !maps.Equal(after, reloads) {
 		t.Errorf("the reloads went from %v to %v", reloads, after)
 	}
