@@ -139,7 +139,7 @@ func (h *host) powerOff() {
 	h.killAll()
 	h.cleanUpVIP()
 	product.Must(h.lab.t, os.RemoveAll(h.path("run")))
-	shell(h.lab.t, h.Namespace, "nft flush ruleset; ip neigh flush all")
+	shell(h.lab.t, h.Namespace, "nft flush ruleset; ip neigh flush all; ip address flush dev lo dynamic")
 	h.ForgetFlows(h.lab.t)
 }
 
