@@ -139,7 +139,8 @@ func (h *host) powerOff() {
 	h.killAll()
 	h.cleanUpVIP()
 	product.Must(h.lab.t, os.RemoveAll(h.path("run")))
-	shell(h.lab.t, h.Namespace, "nft flush ruleset; ip neigh flush all; ip address flush dev lo dynamic")
+	shell(h.lab.t, h.Namespace,
+		"nft flush ruleset; ip neigh flush all; ip address flush dev lo dynamic; ip address flush dev eth0 dynamic")
 	h.ForgetFlows(h.lab.t)
 }
 
