@@ -22,6 +22,9 @@ type cluster struct {
 	// overlappingCluster names the earlier cluster that has, or may have, the same pod addresses.
 	overlappingCluster string
 	podCIDRs           prefixMap[bool]
+	// ownNode names the cluster's node that is this host, or is "". The routes to the cluster's pods then belong to its CNI, even before
+	// that has started: a route of headgate would also carry the traffic between pods, and a tunnel would take the VNI that flannel needs.
+	ownNode string
 }
 
 func clustersOf(s *snapshot.Snapshot) []*cluster {

@@ -2,9 +2,11 @@ package reach_test
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 
 	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
 )
 
 // A hostNetwork pod has its node's addresses. The planner must fall back to IPv4 when IPv6 stops working.
@@ -47,6 +49,36 @@ func TestThisHostIsANodeWithOneRouteToAllPods(t *testing.T) {
 	w.expect("", allPods)
 	if len(w.plan.Problems) > 0 {
 		t.Errorf("%+v", w.plan.Problems)
+	}
+}
+
+// A node boots before its CNI, and an edge host may join the cluster later. A tunnel would then take the VNI that flannel needs.
+func TestThisHostIsANodeWhoseCNIHasNoRoutesYet(t *testing.T) {
+	for name, subnet := range map[string]int{"on the link of the other nodes": 50, "behind a router": 60} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.Host = hostOnSubnet(subnet)
+			w.removePods("n3")
+			thisHost := w.cluster.Nodes[2]
+			thisHost.InternalIPs, w.cluster.Nodes = w.Host.Addresses, w.cluster.Nodes[:2]
+			for i, n := range w.cluster.Nodes {
+				n.Flannel = &snapshot.FlannelNode{Backend: "vxlan"}
+				n.Flannel.IPv4.PublicIP, n.Flannel.IPv4.VNI, n.Flannel.IPv4.MAC = n.InternalIPs[0], 1, [6]byte{2, 0, 0, 0, 0, byte(i)}
+			}
+			w.expect("1.0/24>11 2.0/24>12", "1.2 2.2")
+			w.cluster.Nodes = append(w.cluster.Nodes, thisHost)
+			w.settle()
+			if routes := w.routes(); routes != "" {
+				t.Errorf("headgate has the routes %s on a node", routes)
+			}
+			if why := w.planner.Report().FilterByName("n1").Nodes[0].Why; !strings.Contains(why, "this host is the node n3") {
+				t.Errorf("the report does not say why n1 has no route: %s", why)
+			}
+			w.Host.Routes = []reach.ForeignRoute{
+				{To: cidr("10.244.1.0/24"), Via: ip("10.50.0.11")}, {To: cidr("10.244.2.0/24"), Via: ip("10.50.0.12")},
+			}
+			w.expect("", "1.2 2.2")
+		})
 	}
 }
 

@@ -98,7 +98,7 @@ func (p *Planner) removeDrainedRoutes() {
 
 func (p *Planner) isHarmful(r Route) bool {
 	options := &p.input.Options
-	if !options.MayAddRoutes {
+	if !options.MayAddRoutes || p.isBehindCNI[r.Via] {
 		return true
 	}
 	needsTunnel := !r.isOnLink()

@@ -96,6 +96,7 @@ type Planner struct {
 	// isNodeOfOtherCluster is true for the address of each node that is not in the home cluster. The address of a deleted node stays in the
 	// map while a route still leads to it.
 	isNodeOfOtherCluster map[netip.Addr]bool
+	isBehindCNI          map[netip.Addr]bool // by address, the nodes of each cluster in which this host is a node too
 
 	installedRoutesKnown bool // the planner has learned which routes were installed before the daemon started
 	routeOwners          map[netip.Prefix]*podPath

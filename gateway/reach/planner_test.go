@@ -463,6 +463,7 @@ func TestDangerousEndpointAndNodeAddressesGetNoRoute(t *testing.T) {
 	for _, forbiddenIP := range []netip.Addr{ip("10.50.0.2"), ip("127.0.0.1"), ip("169.254.0.1")} {
 		w = newWorld(t)
 		w.cluster.Nodes[2].InternalIPs = []netip.Addr{forbiddenIP}
+		w.cluster.Nodes[2].Ready = !slices.Contains(w.Host.Addresses, forbiddenIP) // a ready Node with that address is this host
 		w.expect(twoRoutes, allPods)
 		w.web.Mode = model.ReachNodePort
 		w.web.NodePort = 30000

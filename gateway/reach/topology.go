@@ -53,9 +53,11 @@ func (p *Planner) updateTopology() {
 	p.nodesByBlock = prefixMap[*node]{}
 	clusters := clustersOf(p.input.Snapshot)
 	p.syncNodes(clusters)
+	p.findOwnNodes()
 	for _, c := range clusters {
 		p.readClusterNodes(c)
 	}
+	p.indexNodesBehindCNI()
 	p.dropOverlappingPodCIDRs(clusters)
 	p.home = clusters[0] // in case no cluster is marked as the home
 	if at := slices.IndexFunc(clusters, (*cluster).isHome); at >= 0 {
@@ -72,6 +74,29 @@ func (p *Planner) updateTopology() {
 	p.existingRoutePrefixes = p.routedPrefixesOutsideBlocks()
 	p.routesChanged = true
 	p.targetsChanged = true
+}
+
+// Only an InternalIP counts, because a node's ExternalIP may be the address of the edge host in front of it. A Node that is not ready may
+// be left over from this machine's time in the cluster, and must not cost it its routes.
+func (p *Planner) findOwnNodes() {
+	isOfThisHost := func(a netip.Addr) bool { return slices.Contains(p.input.Host.Addresses, a) }
+	for _, n := range p.nodeList {
+		if n.object.Ready && slices.ContainsFunc(n.object.InternalIPs, isOfThisHost) {
+			n.cluster.ownNode = n.object.Name
+		}
+	}
+}
+
+func (p *Planner) indexNodesBehindCNI() {
+	p.isBehindCNI = map[netip.Addr]bool{}
+	for _, n := range p.nodeList {
+		if n.cluster.ownNode == "" {
+			continue
+		}
+		for _, a := range n.addresses {
+			p.isBehindCNI[a] = true
+		}
+	}
 }
 
 func (p *Planner) routedPrefixesOutsideBlocks() []netip.Prefix {
@@ -174,11 +199,11 @@ func (p *Planner) pickNodeAddresses(n *node, ciliumAddresses []netip.Addr) {
 	}
 	n.ignoreReason = ""
 	for f := range familyCount {
-		n.accessByFamily[f] = p.accessTo(object, f, usable)
+		n.accessByFamily[f] = p.accessTo(n, f, usable)
 	}
 }
 
-func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Addr) nodeAccess {
+func (p *Planner) accessTo(n *node, f family, addresses []netip.Addr) nodeAccess {
 	var access nodeAccess
 	for _, a := range addresses {
 		if familyOf(a) != f {
@@ -201,12 +226,15 @@ func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Ad
 	case !p.input.Options.MayAddRoutes:
 		access.podRouteTemplate = Route{}
 		access.noRouteReason = "reach.routes is off"
+	case n.cluster.ownNode != "":
+		access.podRouteTemplate = Route{}
+		access.noRouteReason = "this host is the node " + n.cluster.ownNode + ", whose routes belong to the CNI"
 	case !access.address.IsValid():
 		access.noRouteReason = "the node has no " + f.String() + " address"
 	case !access.routeToNode.usable():
 		access.noRouteReason = "this host has no route to the node"
 	case !access.onLinkAddress.IsValid():
-		access.podRouteTemplate, access.noRouteReason = p.tunnelTo(object, f, addresses)
+		access.podRouteTemplate, access.noRouteReason = p.tunnelTo(n.object, f, addresses)
 	}
 	return access
 }
@@ -237,32 +265,11 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 	}, ""
 }
 
-// connectedPodNetworks returns the host's connected networks that are in fact the cluster's pod network. The host has such a network only
-// if it is itself a node.
-func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
-	networks := map[netip.Prefix]bool{}
-	for _, n := range p.nodeList {
-		// pickNodeAddresses ignores the node that is this host, so only the ignored nodes need to be checked.
-		mayBeThisHost := n.ignoreReason != ""
-		if !mayBeThisHost {
-			continue
-		}
-		for _, block := range n.podCIDRs {
-			_, entry := p.hostRoutes.find(block)
-			if entry.connected && block.Contains(entry.Source) {
-				networks[entry.To] = true
-			}
-		}
-	}
-	return networks
-}
-
 // assignBlocks validates the blocks of all nodes, oldest node first. A block inside an older node's block is refused, because it would
 // hijack that node's traffic.
 func (p *Planner) assignBlocks() {
 	byAge := slices.Clone(p.nodeList)
 	slices.SortStableFunc(byAge, func(a, b *node) int { return a.object.Created.Compare(b.object.Created) })
-	connectedPodNetworks := p.connectedPodNetworks()
 	for _, n := range byAge {
 		claimed := n.podCIDRs
 		n.podCIDRs = nil
@@ -278,10 +285,8 @@ func (p *Planner) assignBlocks() {
 			}
 			// Report the refusal only if a route is needed. None is needed if headgate may add no routes, or if the host reaches the block anyway.
 			_, entry := p.hostRoutes.find(block)
-			connectedToPodNetwork := connectedPodNetworks[entry.To]
 			hasExactRoute := entry.To == block && !entry.connected && block.Bits() != 0
-			isReachedAnyway := connectedToPodNetwork || hasExactRoute
-			if p.input.Options.MayAddRoutes && !isReachedAnyway {
+			if p.input.Options.MayAddRoutes && n.cluster.ownNode == "" && !hasExactRoute {
 				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block",
 					block, n.podCIDRSource, refusal))
 			}
