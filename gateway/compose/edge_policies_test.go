@@ -319,6 +319,15 @@ func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 	}
 }
 
+func TestThePolicyThatEndsAPassthroughIsNamed(t *testing.T) {
+	w := newPolicyWorld(t)
+	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: w.Options.Listeners[0].Address})
+	w.Spec("EdgePolicy a/check", officeOnly)
+	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}")
+	w.putIngress("a/i", "/", "fast, check", "ssl-passthrough: 'true'")
+	w.expectProblems("EdgePolicy a/check checks the requests of Ingress a/i")
+}
+
 // Two Ingresses have the same path, and only the younger one references a policy with a check. Requests must not bypass that check.
 func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w := newPolicyWorld(t)

@@ -8,6 +8,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/protection"
 	"headgate/gateway/compose/internal/urlmatch"
 	"headgate/gateway/filter/inspection"
 	"headgate/gateway/filter/mirror"
@@ -114,6 +115,11 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 		// ACME challenges arrive over plain HTTP.
 		if c.Version.Meta.Namespace != e.Served.Meta.Namespace || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
 			continue
+		}
+		if policy := protection.FirstName(c.Version.PolicyAccessFingerprint); policy != "" {
+			return fmt.Sprintf("EdgePolicy %s checks the requests of %s, and the gateway cannot see requests that it passes through; "+
+				"write backend-protocol: HTTPS instead, or use a namespace without that policy (block.cidrs bans addresses without one)",
+				policy, c.Version.Key())
 		}
 		pathOwner := c.Entry
 		inspectsRequests := c.Version.HasRequestChecks()

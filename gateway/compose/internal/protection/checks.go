@@ -43,6 +43,15 @@ func Entry(name string, strength claim.Strength) string {
 	}
 }
 
+// FirstName returns the name that Entry was given for the first entry, or "" if there is none.
+func FirstName(checks string) string {
+	entry := strings.SplitAfterN(checks, separator, 2)[0]
+	for _, mark := range []string{limitsMark, bansMark, separator} {
+		entry = strings.TrimSuffix(entry, mark)
+	}
+	return entry
+}
+
 // StrengthOf returns the strength of the strongest entry.
 func StrengthOf(checks string) claim.Strength {
 	strongest := claim.Unchecked
