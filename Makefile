@@ -151,7 +151,7 @@ vulncheck: ## look for known vulnerabilities that our code calls
 
 ##@ Single suites and long runs
 .PHONY: test-matrix test-boot test-kernel test-kubernetes test-conformance test-traefik test-cache-suite test-random-long test-chaos-long
-.PHONY: test-kubeadm test-protection-long fuzz
+.PHONY: test-kubeadm test-nodes test-protection-long fuzz
 
 test-matrix: need-root testcluster ## run the other variants: Debian's kernels, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.5, macOS
 	@scripts/install-deps.sh full
@@ -188,7 +188,12 @@ test-kubernetes: need-root ## run the quick start and a cluster's whole life on 
 	for release in $(or $(KUBERNETES),1.34 1.25); do \
 		$(GO_ENV) go test -v -count=1 -timeout 60m ./test/system/boot -run TestTheLifeOfACluster -kubernetes "$$release"; \
 	done
-	@$(MAKE) test-kubeadm
+	@$(MAKE) test-kubeadm test-nodes
+
+test-nodes: need-root ## run headgate on the nodes of a complete cluster with flannel (root, micromamba, cgroup v1)
+	@scripts/install-deps.sh full
+	@$(MAKE) testflannel
+	$(GO_ENV) go test -v -count=1 -timeout 20m ./test/system/nodes -kubernetes 1.34
 
 test-kubeadm: need-root ## follow the control-plane guide with kubeadm, then add and remove hosts (root, micromamba, cgroup v1)
 	@scripts/install-deps.sh full

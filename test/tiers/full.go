@@ -21,7 +21,7 @@ func fullPieces(packages testPackages) []piece {
 		}},
 		{name: "network", stages: []stage{
 			buildStage("testcluster testflannel"),
-			labStage("cluster networks", 2, testJobs("test/system/cni test/system/doctor")...),
+			labStage("cluster networks", 2, testJobs("test/system/cni test/system/doctor test/system/nodes")...),
 		}},
 		{name: "hosts", stages: []stage{buildStage("testcluster"), bootStage(except("test/system/boot", bootProofs))}},
 		{name: "ansible", stages: []stage{labStage("Ansible", 1, job{pkg: "test/system/ansible"})}},

@@ -41,6 +41,10 @@ type Config struct {
 	// All components connect to the first endpoint, or to the first API server if the list is empty.
 	Endpoints   []string
 	ServerFlags []string
+	// Stacked runs the API servers on the first nodes, instead of on machines of their own.
+	Stacked bool
+	// Overlay leaves the routes between the nodes' pods to a VXLAN that the caller starts.
+	Overlay bool
 }
 
 // Cluster is a real Kubernetes cluster on simulated machines, with its own CA and data. Every Cluster uses the same IP addresses,
@@ -66,17 +70,17 @@ func New(t testing.TB, config Config) *Cluster {
 	c.ca = product.Issue(t, nil, "kubernetes")
 	c.nextCA = product.Issue(t, nil, "kubernetes-next")
 	c.etcdMachine = NewMachine(t, "store", etcdOctet, c.bootEtcdMachine)
-	for i := range config.Servers {
-		c.Servers = append(c.Servers, NewMachine(t, fmt.Sprint("cp", i+1), firstServerOctet+i, c.startServer))
-		// In the cluster's copy of the config, Endpoints lists the load balancers and then the API servers, so that the certificate covers
-		// both. Clip keeps append from writing into the caller's array.
-		c.config.Endpoints = append(slices.Clip(c.config.Endpoints), c.Servers[i].Address)
-	}
 	if config.Nodes > 0 {
 		c.assembleImage()
 	}
 	for i := range config.Nodes {
 		c.Nodes = append(c.Nodes, c.newNode(fmt.Sprint("node", i+1), firstNodeOctet+i, i))
+	}
+	for i := range config.Servers {
+		c.Servers = append(c.Servers, c.newServer(i))
+		// In the cluster's copy of the config, Endpoints lists the load balancers and then the API servers, so that the certificate covers
+		// both. Clip keeps append from writing into the caller's array.
+		c.config.Endpoints = append(slices.Clip(c.config.Endpoints), c.Servers[i].Address)
 	}
 	signer := product.Issue(t, nil, "service accounts") // its key signs the tokens of service accounts
 	writeFile(t, c.path("accounts.key"), product.KeyPEM(signer))
@@ -86,6 +90,19 @@ func New(t testing.TB, config Config) *Cluster {
 	writeFile(t, c.path("kubeconfig"), []byte(c.kubeconfigWith(c.ca, c.nextCA)))
 	c.issueServerCertificate()
 	return c
+}
+
+func (c *Cluster) newServer(index int) *Machine {
+	if !c.config.Stacked {
+		return NewMachine(c.t, fmt.Sprint("cp", index+1), firstServerOctet+index, c.startServer)
+	}
+	node := c.Nodes[index]
+	bootNode := node.boot
+	node.boot = func(m *Machine) {
+		bootNode(m)
+		c.startServer(m)
+	}
+	return node
 }
 
 func (c *Cluster) path(name string) string    { return filepath.Join(c.dir, name) }
@@ -122,6 +139,9 @@ func (c *Cluster) issueServerCertificate() {
 func (c *Cluster) machines() []*Machine {
 	if c.usesKubeadm {
 		return slices.Concat(c.Servers, c.Nodes)
+	}
+	if c.config.Stacked {
+		return append([]*Machine{c.etcdMachine}, c.Nodes...)
 	}
 	return slices.Concat([]*Machine{c.etcdMachine}, c.Servers, c.Nodes)
 }

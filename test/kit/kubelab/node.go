@@ -43,9 +43,13 @@ func podNetwork(nodeIndex int) string { return fmt.Sprintf("10.244.%d.0/24", nod
 
 func (c *Cluster) newNode(name string, lastOctet, index int) *Machine {
 	cgroups := makeCgroups(c.t)
+	podMTU := 1500
+	if c.config.Overlay {
+		podMTU = 1450
+	}
 	return NewMachine(c.t, name, lastOctet, func(m *Machine) {
 		for otherIndex, otherNode := range c.Nodes {
-			if otherIndex != index {
+			if otherIndex != index && !c.config.Overlay {
 				m.Shell("ip route add " + podNetwork(otherIndex) + " via " + otherNode.Address)
 			}
 		}
@@ -54,7 +58,7 @@ func (c *Cluster) newNode(name string, lastOctet, index int) *Machine {
 		m.Run("node",
 			"env", "-i", "PATH="+programsDir+":/usr/sbin:/usr/bin:/sbin:/bin", "CGROUPS="+strings.Join(cgroups, " "),
 			"CLUSTER="+c.dir, "NODE="+name, "ADDRESS="+m.Address, "POD_NETWORK="+podNetwork(index), "IMAGE="+Image,
-			fmt.Sprint("KUBEADM=", c.usesKubeadm),
+			fmt.Sprint("KUBEADM=", c.usesKubeadm), fmt.Sprint("POD_MTU=", podMTU),
 			"CNI_PLUGINS="+filepath.Join(releaseCacheDir(c.config.Release), "debian/usr/lib/cni"),
 			// The second "sh" is the script's $0.
 			"sh", "-ec", enterCgroups, "sh",
