@@ -236,6 +236,11 @@ func TestEveryConfigurationIsAccepted(t *testing.T) {
 				continue
 			}
 			count++
+			// These pages change a running host, which would lose its cluster and its VIPs if the reader saved the block as the whole file.
+			changesRunningHost := strings.HasPrefix(p.path, "docs/applications/") || strings.HasPrefix(p.path, "docs/operations/")
+			if changesRunningHost && !strings.HasPrefix(firstLine, "# Add to ") {
+				t.Errorf("%s:%d: begin the block with '# Add to /etc/headgate/headgate.yaml'", p.path, b.Line)
+			}
 			if out, err := validateConfig(t, b.Text); err != nil {
 				t.Errorf("%s:%d: %v\n%s", p.path, b.Line, err, out)
 			}
