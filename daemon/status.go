@@ -68,6 +68,7 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 	base := rp.env.baseStatus
 	base.Time = time.Now()
 	base.Proxy.Mode = string(rp.env.config.Proxy.Mode)
+	base.StartedByHand = rp.env.config.Proxy.StopWithDaemon
 	base.Source = rp.inputs.source.health()
 	base.ConfigMap = rp.configMapStatus()
 	base.RefusedIncludes = rp.env.active.Load().included.Refused
@@ -139,10 +140,10 @@ func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Su
 	}
 	// The VIP process has not responded. That is only an error if the host needs the process: for VIPs, for ports that the kernel forwards, or
 	// for IP routes to the pods. An unreachable node counts too, because it may lack an IP route that the VIP process should have added.
-	unreachableNodes := reachability.Ways[reach.WayNone]
-	needsIPRoutes := reachability.Routes > 0 || reachability.MissingRoutes > 0 || unreachableNodes > 0
-	if c.UsesVIPs() || dp.kernel.Needed() || needsIPRoutes {
-		return &admin.Process{Error: describeNoResponse(err)}, grade.Assessment{}, nil
+	hasWork := c.UsesVIPs() || dp.kernel.Needed() || reachability.Routes > 0 || reachability.MissingRoutes > 0
+	hasUnreachableNodes := reachability.Ways[reach.WayNone] > 0
+	if hasWork || hasUnreachableNodes {
+		return &admin.Process{Error: describeNoResponse(err), OnlyRoutesAreMissing: !hasWork}, grade.Assessment{}, nil
 	}
 	return nil, grade.Assessment{}, nil
 }

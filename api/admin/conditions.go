@@ -34,7 +34,11 @@ func (s Status) AllConditions() health.List {
 		derived.Add(health.ChangePending, "the newest state is not in force yet: %s", pending)
 	}
 	derived = slices.DeleteFunc(derived, func(c health.Condition) bool { return isAlreadyListed[key{c.Code, c.Subject}] })
-	return append(derived, s.Conditions...).Sorted()
+	all := append(derived, s.Conditions...)
+	if s.StartedByHand {
+		replaceUnitRemedies(all)
+	}
+	return all.Sorted()
 }
 
 // Degraded returns the message of each condition that keeps the host from working correctly.

@@ -17,6 +17,8 @@ type Process struct {
 	Faults []string `json:"faults,omitempty"`
 	// ChangedKeys lists the changed configuration keys that take effect only when the process restarts.
 	ChangedKeys []string `json:"-"`
+	// OnlyRoutesAreMissing is set if the VIP process does not answer, and its only work would be to add the host's first routes to pods.
+	OnlyRoutesAreMissing bool `json:"-"`
 }
 
 func (s Status) processConditions() (list health.List) {
@@ -47,6 +49,11 @@ func (s Status) conditionsOf(p *Process, kind processKind) (list health.List) {
 	switch {
 	case p == nil:
 		return nil
+	case p.OnlyRoutesAreMissing && s.StartedByHand:
+		c := health.New(kind.unreachable, "this host does not reach all pods, and no VIP process adds routes to them: add the routes yourself")
+		list = append(list, c.WithRemedy("headgate reach"))
+	case p.Error != "" && s.StartedByHand:
+		list.Add(kind.unreachable, "the %s does not answer: %s", kind.name, p.Error)
 	case p.Error != "":
 		list.Add(kind.unreachable, "the %s does not answer: %s; see `systemctl status %s`", kind.name, p.Error, kind.unit)
 	case p.Version != s.Version:

@@ -24,6 +24,8 @@ type Status struct {
 	Time    time.Time `json:"time"`
 	// BinaryVersion is the version of the CLI that requested the status. The CLI sets it.
 	BinaryVersion string `json:"binaryVersion,omitempty"`
+	// StartedByHand is true if the proxy ends with the daemon, as in a trial on a workstation. No advice may then name a systemd unit.
+	StartedByHand bool `json:"-"`
 
 	// State sums up the conditions: "ok", "needs attention", "drained" or "degraded".
 	State health.State `json:"state,omitempty"`

@@ -28,6 +28,8 @@ type Options struct {
 	// which Services are probed.
 	SNAT SNAT
 	VIPs []netip.Addr
+	// StartedByHand is true if no systemd unit runs the VIP process. It changes only the advice in reports.
+	StartedByHand bool
 }
 
 // Input is everything that a plan depends on. The planner retains it, so the caller must not modify its contents afterwards.

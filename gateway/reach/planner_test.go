@@ -152,6 +152,15 @@ func TestWithoutTheVIPProcess(t *testing.T) {
 	w.expect(allRoutes, allPods)
 }
 
+func TestADaemonWithoutUnitsAdvisesManualRoutes(t *testing.T) {
+	w := newWorld(t)
+	w.Options.StartedByHand = true
+	w.Observed.UnavailableReason = "systemctl start headgate-vip"
+	w.web.NodePort = 30000
+	w.expect("", allNodePorts)
+	w.expectWay("n1", reach.WayNodePort, "as root, run `ip route add 10.244.1.0/24 via 10.50.0.11`")
+}
+
 // Each CNI plugin publishes a node's pod CIDRs ("blocks") in its own place. In each case, the only pod is 10.244.7.2 on n3, and the plugin
 // assigns the block 10.244.7.0/26 to n3.
 func TestBlocksByCNI(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
@@ -138,6 +139,9 @@ func (p *Planner) Report() Report {
 	if len(p.nodeList) == 0 {
 		r.Notes = append(r.Notes, "no Nodes are known: endpoints are used as they are, without routes and probes")
 	} else if why := p.input.Observed.UnavailableReason; why != "" {
+		if p.input.Options.StartedByHand {
+			why = "no VIP process answers"
+		}
 		r.Notes = append(r.Notes, "routes are not updated, and dead nodes are noticed late: "+why)
 	}
 	for _, n := range p.nodeList {
@@ -273,6 +277,8 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 		return "headgate never overrides a route to the same destination: correct or remove that to " + path.hostRoute().To.String()
 	case access.noRouteReason != "":
 		return "no route is added: " + access.noRouteReason
+	case p.input.Observed.UnavailableReason != "" && p.input.Options.StartedByHand:
+		return path.adviseManualRoutes(access.podRouteTemplate)
 	case p.input.Observed.UnavailableReason != "":
 		return noVIPProcessMessage
 	case path.failedTrials == 0:
@@ -285,6 +291,23 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 	return fmt.Sprintf(
 		"no replies came through flannel's VXLAN, which needs UDP port %d open, rp_filter other than 1, and no stateful firewall on the way; "+
 			"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos", p.input.Options.VXLANPort)
+}
+
+// adviseManualRoutes never suggests a route that headgate would refuse to add itself.
+func (path *podPath) adviseManualRoutes(template Route) string {
+	if !template.isOnLink() {
+		return "the node is behind a router, so use a NodePort, or run `headgate vip run` as root"
+	}
+	var commands []string
+	for _, d := range path.destinations {
+		if d.refusalReason == "" {
+			commands = append(commands, fmt.Sprintf("`ip route add %s via %s`", d.prefix, template.Via))
+		}
+	}
+	if len(commands) == 0 {
+		return "no route is added: " + path.destinations[0].refusalReason
+	}
+	return "as root, run " + strings.Join(commands, " and ")
 }
 
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {

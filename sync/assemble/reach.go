@@ -14,6 +14,7 @@ func ReachOptions(c config.Config) reach.Options {
 	options := reach.Options{
 		Mode: r.Mode, MayAddRoutes: r.Routes, VXLAN: r.VXLAN, VXLANPort: uint16(r.VXLANPort), WatchNodes: r.WatchNodes, PodCIDRs: r.PodCIDRs,
 		ProbeInterval: time.Duration(r.ProbeInterval), RouteDrainTime: time.Duration(r.Drain), VIPs: routing.VIPs(c.VIP),
+		StartedByHand: c.Proxy.StopWithDaemon,
 		// SNAT says whether forwarded connections use the VIP as their source address. The planner needs to know, because its health probes must
 		// use the same source address.
 		SNAT: reach.SNAT{AlwaysVIP: c.VIP.SNAT == config.SNATVIP, NeverVIP: c.VIP.SNAT == config.SNATHost, BGP: len(c.BGP.Peers) > 0},
