@@ -36,6 +36,14 @@ func (n *Network) addHost(name string, hostNumber int) *Host {
 	return n.connect(n.lab.newHost(name), hostNumber)
 }
 
+// AddWorkstation adds a machine without headgate's sysctl settings. As with kind, the administrator's kubeconfig works there on loopback.
+// It can be called once.
+func (n *Network) AddWorkstation() *Host {
+	h := n.addHost("workstation", 200)
+	n.lab.API.Relay(n.lab.t, h.Listen(n.lab.loopbackAPI()))
+	return h
+}
+
 func (n *Network) connect(h *Host, hostNumber int) *Host {
 	h.network, h.IPv4, h.IPv6 = n, n.IPv4(hostNumber), n.ipv6(hostNumber)
 	h.Namespace.Sysctl(n.lab.t, "net/ipv4/conf/default/rp_filter", "2") // loose mode, as systemd sets it on real hosts
