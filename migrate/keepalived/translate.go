@@ -42,6 +42,7 @@ type checkScript struct {
 	title           string // keyword and name, for messages
 	checksProxy     bool   // the script checks the proxy, which headgate does by itself
 	checksAPIServer bool
+	checksHAProxy   bool
 	used            bool // an instance or sync group tracks it
 	hasWeight       bool
 }
@@ -116,6 +117,7 @@ func (t *translator) readScript(s *statement) {
 			command := strings.Join(inner.words[1:], " ")
 			script.checksProxy = proxyName.MatchString(command) || localURL.MatchString(command)
 			script.checksAPIServer = apiServerCheck.MatchString(s.word(1) + " " + command)
+			script.checksHAProxy = strings.Contains(strings.ToLower(s.word(1)+" "+command), "haproxy")
 		case "weight":
 			script.hasWeight = inner.word(1) != "0"
 		}
@@ -156,6 +158,12 @@ func (t *translator) reportTrackedScripts(s *statement, blockTitle string) {
 		default:
 			t.findings.add(Note, script.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout); "+
 				"if the script looks at more than that, let it call 'headgate drain' and 'headgate undrain'", script.title)
+		}
+		if script.checksAPIServer || script.checksHAProxy {
+			t.findings.add(Differs, script.place,
+				"if the VIP carries Kubernetes API servers beside other ports, or on another port than theirs, "+
+					"vip.controlPlane cannot serve them: apply a Service for them before the hand-over, "+
+					"as in the manual's 'Migrate from HAProxy and keepalived'")
 		}
 	}
 }

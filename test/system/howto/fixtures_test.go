@@ -36,7 +36,8 @@ var fixtures = map[string]func(*host){
 	"http3":               (*host).checkHTTP3Support,
 	"replace-a-cluster":   (*host).startSecondCluster,
 
-	"wildcard-certificates": (*host).startCAAndDNSProvider,
+	"from-haproxy-and-keepalived": (*host).startHAProxyPair,
+	"wildcard-certificates":       (*host).startCAAndDNSProvider,
 }
 
 // These addresses are assigned in testdata/host.sh and testdata/isolate.sh. Clients reach headgate at gatewayAddress. outsideAddress

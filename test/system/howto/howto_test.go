@@ -51,7 +51,7 @@ func TestMain(m *testing.M) {
 // To run one guide, together with the guides that share its cluster, use -run TestPages/caching.
 func TestPages(t *testing.T) {
 	netns.Require(t)
-	needs.OrSkip(t, needs.Programs("kubectl", "jq", "bird", "keepalived", "rsyslogd"))
+	needs.OrSkip(t, needs.Programs("kubectl", "jq", "bird", "keepalived", "haproxy", "rsyslogd"))
 	guides, err := readGuides()
 	product.Must(t, err)
 	// A group is a list of guides that run one after the other, as one subtest. The slowest groups are listed here, so that they start first.

@@ -29,6 +29,8 @@ type host struct {
 	configured bool
 	// skippedSection is the anchor of a section that needs something which this lab lacks, such as a feature of nginx.
 	skippedSection string
+	// followUp, if a fixture has set it, runs after the guide's last step.
+	followUp func()
 }
 
 func followPages(t *testing.T, names []string) {
@@ -71,6 +73,9 @@ func (h *host) followPage(name string) {
 		}
 	}
 	h.runScriptIfPresent("after/" + name + ".sh")
+	if h.followUp != nil && !h.t.Failed() {
+		h.followUp()
+	}
 	if complaints := product.SeriousErrors("/run/headgate"); complaints != "" {
 		h.t.Errorf("the proxy logged errors:\n%s", complaints)
 	}
