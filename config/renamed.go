@@ -7,8 +7,7 @@ import (
 
 type keyRename struct{ former, current string }
 
-// renamedKeys lists the configuration keys that have been renamed. The former names still work. headgate also uses them in the files
-// that it writes, so that release 0.2 can read these files after a rollback.
+// renamedKeys lists the configuration keys that have been renamed. The former names still work.
 func renamedKeys() []keyRename {
 	return []keyRename{
 		{former: "gossip.cluster", current: "gossip.group"},
@@ -16,8 +15,7 @@ func renamedKeys() []keyRename {
 	}
 }
 
-// FormerName returns the old name of a renamed key, and any other key unchanged. Use it for generated files and for output that
-// scripts parse.
+// FormerName returns the old name of a renamed key, and any other key unchanged. Use it for output that scripts parse.
 func FormerName(key string) string {
 	for _, r := range renamedKeys() {
 		if r.current == key {

@@ -18,8 +18,7 @@ func renderYAML(c config.Config, origins []string) []byte {
 	} else {
 		b.WriteString("  # The hosts, this one among them, so that the list is the same everywhere.\n")
 	}
-	fmt.Fprintf(&b, "  # peers is the former name of members, which release 0.2 can read, too.\n  peers: %s\n",
-		config.QuoteList(c.Gossip.Peers))
+	fmt.Fprintf(&b, "  members: %s\n", config.QuoteList(c.Gossip.Peers))
 	fmt.Fprintf(&b, "  # In place of auth_pass: 'headgate gossip genkey --out %s', the same file on all hosts.\n  keyFile: %s\n",
 		c.Gossip.KeyFile, config.Quote(c.Gossip.KeyFile))
 	if c.Gossip.Listen != defaults.Gossip.Listen {

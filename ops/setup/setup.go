@@ -197,8 +197,7 @@ loadBalancer:
 	fmt.Fprintf(&b, "\n# Written to the status of every Ingress that is served.\npublish:\n  addresses: %s\n",
 		config.QuoteList(cfg.Publish.Addresses))
 	b.WriteString("\n# The members of the group, including this host, so that the list is the same everywhere.\ngossip:\n")
-	b.WriteString("  # cluster and peers are the former names of group and members, which release 0.2 can read, too.\n")
-	fmt.Fprintf(&b, "  cluster: %s\n  peers: %s\n", config.Quote(cfg.Gossip.Cluster), config.QuoteList(cfg.Gossip.Peers))
+	fmt.Fprintf(&b, "  group: %s\n  members: %s\n", config.Quote(cfg.Gossip.Cluster), config.QuoteList(cfg.Gossip.Peers))
 	fmt.Fprintf(&b, "  # The same on all hosts. Whoever has it can take the addresses: mode 0640.\n  keyFile: %s\n",
 		config.Quote(cfg.Gossip.KeyFile))
 	if cfg.Gossip.Listen != defaults.Gossip.Listen {

@@ -18,7 +18,8 @@ func printKeyHelp(cmd *cobra.Command, name string) error {
 	markdownLink := regexp.MustCompile(`\[([^\]]+)\]\([^)]+\)`)
 	page := terminal.Page{LabelWidth: 10}
 	for _, key := range config.Keys() {
-		if !strings.HasPrefix(strings.ToLower(key.Name)+".", strings.ToLower(name)+".") {
+		isInSection := strings.HasPrefix(strings.ToLower(key.Name)+".", strings.ToLower(name)+".")
+		if !isInSection && !strings.EqualFold(config.FormerName(key.Name), name) {
 			continue
 		}
 		if page.Text.Len() > 0 {

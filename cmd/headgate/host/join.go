@@ -178,7 +178,7 @@ func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitati
 			"start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 	}
 	if !slices.Contains(invitation.Peers, f.address) {
-		steps = append(steps, "add "+f.address+" to gossip.peers (or gossip.members) on the other hosts, "+
+		steps = append(steps, "add "+f.address+" to gossip.members on the other hosts, "+
 			"so that each finds this one by itself, and restart headgate-vip there")
 	}
 	for i, step := range steps {

@@ -217,7 +217,7 @@ func TestInteractiveInitAndJoin(t *testing.T) {
 	s.expectOutput("Next:")
 	s.expectOutput("\nheadgate join headgate-join-1.")
 	s.expectExit(0)
-	assertFileHasLines(t, firstConfig, `  peers: ["192.0.2.11", "192.0.2.12", "edge3.example.com"]`, `  interface: "eth0"`,
+	assertFileHasLines(t, firstConfig, `  members: ["192.0.2.11", "192.0.2.12", "edge3.example.com"]`, `  interface: "eth0"`,
 		`  addresses: ["192.0.2.10"]`,
 		fmt.Sprintf("kubeconfig: %q", filepath.Join(home, "one", "kubeconfig")))
 	if !strings.Contains(s.stdout.String(), "kind: ClusterRole\n") ||
