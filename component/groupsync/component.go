@@ -4,9 +4,12 @@
 package groupsync
 
 import (
+	"context"
 	"net/http"
+	"time"
 
 	"headgate/api/admin"
+	"headgate/api/vipclient"
 	"headgate/component"
 	"headgate/config"
 	"headgate/group/drift"
@@ -48,7 +51,10 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 		Installed: func() ([]string, bool) { return installedFiles(h) },
 		Log:       h.Log.With("component", "group"),
 	})
-	groupTraffic := &traffic.Group{Meter: h.Traffic, Host: h.Name, Channel: h.Channel(trafficTopic)}
+	groupTraffic := &traffic.Group{
+		Meter: h.Traffic, Host: h.Name, Channel: h.Channel(trafficTopic),
+		DownHosts: func(ctx context.Context) map[string]time.Time { return downHosts(ctx, h) },
+	}
 	return component.Component{
 		Name:    "group",
 		Tasks:   []component.Task{{Run: replicator.Run}, {Run: comparer.Run}, {Start: files.Start, Run: files.Run}},
@@ -79,4 +85,18 @@ func mayHaveGroupLimits(h *component.Host) bool {
 	// Any EdgePolicy may define such a limit.
 	objects := h.LoopStatus().Objects
 	return objects != nil && len(objects.EdgePolicies) > 0
+}
+
+func downHosts(ctx context.Context, h *component.Host) map[string]time.Time {
+	if !h.InGroup() {
+		return nil
+	}
+	status, _ := vipclient.FetchStatus(ctx, vipclient.PathsOf(h.Config)) // Without the VIP process, no host is known to be down.
+	downSince := map[string]time.Time{}
+	for _, member := range status.Members {
+		if !member.Alive {
+			downSince[string(member.Host)] = member.Since
+		}
+	}
+	return downSince
 }

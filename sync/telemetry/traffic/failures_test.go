@@ -58,7 +58,7 @@ func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
 		}
 		m.Add(now, nil)
 	}
-	g := &Group{Meter: &standby, Host: "standby", Channel: fakeChannel{"first": &first, "second": &second, "old": nil}}
+	g := &Group{Meter: &standby, Host: "standby", Channel: fakeChannel{"first": &first, "second": &second, "old": nil}, DownHosts: noneDown}
 	const maxRoutes, allHosts = 10, ""
 	all, err := g.Traffic(t.Context(), maxRoutes, allHosts)
 	if err != nil || len(all.Failures) == 0 {

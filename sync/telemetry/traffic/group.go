@@ -56,6 +56,8 @@ type Group struct {
 	Meter   *Meter
 	Host    string
 	Channel group.Channel
+	// DownHosts returns the other hosts that are known to be down, each with the time since when.
+	DownHosts func(context.Context) map[string]time.Time
 
 	mu             sync.Mutex // guards the fields below
 	fetchedAt      time.Time
@@ -69,6 +71,24 @@ type hostStats struct {
 	hour        [hourRingSteps]step
 	newestStep  uint32
 	routes      map[string]counts // each route's counts in the window, by label (a string that identifies the route)
+	leftAt      time.Time         // when the host was first missed among the members; zero for a member
+}
+
+// markUnavailable discards the newest step, which was still in progress when it was fetched and would show as a drop in traffic.
+func (s *hostStats) markUnavailable(why string) {
+	if s.Unavailable == "" {
+		s.hour[s.newestStep%hourRingSteps] = step{}
+	}
+	s.statsHeader = statsHeader{Unavailable: why}
+	s.routes = nil
+}
+
+// countNothingSince records that the host has served no requests since a time. If it returns with figures for that period, they win.
+func (s *hostStats) countNothingSince(since time.Time) {
+	currentStep := stepOf(time.Now())
+	for number := max(stepOf(since)+1, currentStep-hourSteps); number <= currentStep; number++ {
+		ring(s.hour[:]).getOrReset(number)
+	}
 }
 
 type statsRequest struct {
@@ -143,8 +163,7 @@ func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Messa
 			err = s.applyResponse(response)
 		}
 		if err != nil {
-			s.statsHeader = statsHeader{Unavailable: err.Error()}
-			s.routes = nil
+			s.markUnavailable(err.Error())
 			return
 		}
 		mayHaveMore := response.Head.StepCount >= stepsPerResponse
@@ -192,25 +211,37 @@ func (g *Group) refresh(ctx context.Context, routeLimit int) {
 	// The fetch is not canceled with this caller, because other callers will use the cached result.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
 	defer cancel()
-	// Assume for now that each host has left the group. If it is still a member, the fetch below overwrites Unavailable and the routes.
-	others := map[string]*hostStats{}
-	for name, s := range g.others {
-		if hasDataInLastHour := s.newestStep+hourSteps > stepOf(time.Now()); hasDataInLastHour {
-			s.statsHeader = statsHeader{Unavailable: "it is not in the group"}
-			s.routes = nil
-			others[name] = s
-		}
-	}
-	// CallAll fails only if the VIP process, which knows the members, is down. Ignore that here, because the status overview reports it.
-	results, _ := group.CallAll(ctx, g.Channel, func(ctx context.Context, host string) (*hostStats, error) {
-		s := cmp.Or(others[host], new(hostStats))
+	downSince := g.DownHosts(ctx)
+	results, err := group.CallAll(ctx, g.Channel, func(ctx context.Context, host string) (*hostStats, error) {
+		s := cmp.Or(g.others[host], new(hostStats))
+		s.leftAt = time.Time{}
 		s.update(routeLimit, func(request statsRequest) (group.Message[statsHeader], error) {
 			return group.SendMessage[statsHeader](ctx, g.Channel, host, group.Message[statsRequest]{Head: request})
 		})
 		return s, nil // update records a failure in s.Unavailable
 	})
+	others := map[string]*hostStats{}
 	for _, result := range results {
 		others[result.Host] = result.Response
+	}
+	for name, s := range g.others {
+		if hasDataInLastHour := s.newestStep+hourSteps > stepOf(time.Now()); others[name] == nil && hasDataInLastHour {
+			others[name] = s
+			s.markUnavailable("it is not in the group")
+			// CallAll fails only if the VIP process, which knows the members, is down. The host may then still be serving.
+			if err == nil {
+				s.leftAt = cmp.Or(s.leftAt, time.Now())
+				s.countNothingSince(s.leftAt)
+			}
+		}
+	}
+	for name, since := range downSince {
+		if others[name] == nil && time.Since(since) < time.Hour { // It went down before anybody asked for its figures.
+			others[name] = &hostStats{statsHeader: statsHeader{Unavailable: "it is down"}}
+		}
+		if s := others[name]; s != nil && s.Unavailable != "" {
+			s.countNothingSince(since)
+		}
 	}
 	g.others = others
 	g.fetchedAt = time.Now()
@@ -265,15 +296,21 @@ func (t *total) figures() Figures {
 	return t.counts.figures(seconds)
 }
 
+// mergeHourSeries leaves a gap for each step that some host lacks. That host may have owned the VIPs, so the sum of the others could look
+// like an outage.
 func mergeHourSeries(hosts []*hostStats) Series {
 	combined := &Meter{polledAt: time.Now()}
-	for _, s := range hosts {
-		for i := range s.hour {
-			hostStep := &s.hour[i]
-			if age := stepOf(combined.polledAt) - hostStep.Number; age <= hourSteps {
-				slot := ring(combined.hour[:]).getOrReset(hostStep.Number)
-				slot.add(&hostStep.Counts)
-			}
+	currentStep := stepOf(combined.polledAt)
+	for number := currentStep - hourSteps; number < currentStep; number++ {
+		var sum counts
+		isComplete := true
+		for _, s := range hosts {
+			c, found := ring(s.hour[:]).find(number)
+			isComplete = isComplete && found
+			sum.add(c)
+		}
+		if isComplete {
+			*ring(combined.hour[:]).getOrReset(number) = sum
 		}
 	}
 	return combined.series()

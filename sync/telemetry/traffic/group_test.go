@@ -36,6 +36,8 @@ func (c fakeChannel) Call(_ context.Context, host string, text []byte) ([]byte, 
 	return w.Body.Bytes(), nil
 }
 
+func noneDown(context.Context) map[string]time.Time { return nil }
+
 // For an hour, the edge host a serves 100 requests per second for a.test. The edge host b serves 50 per second for a.test, and 50 per
 // second for b.test. All requests for b.test fail.
 func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
@@ -47,8 +49,8 @@ func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 			meterB.Add(atSecond(s), append(encodeRecord(s, "a.test", 50, 0), encodeRecord(s, "b.test", 50, 50)...))
 		}
 		<-time.After(time.Until(atSecond(hour)))
-		others := fakeChannel{"b": &meterB, "old": nil}
-		g := &Group{Meter: &meterA, Host: "a", Channel: others}
+		others := fakeChannel{"b": &meterB}
+		g := &Group{Meter: &meterA, Host: "a", Channel: others, DownHosts: noneDown}
 		near := func(got, want float64) bool { return got > want*0.96 && got < want*1.04 }
 
 		all, _ := g.Traffic(t.Context(), 10, "")
@@ -64,11 +66,8 @@ func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 		if all.Failing[0].Host != "b.test" {
 			t.Errorf("the failing route is %+v, want b.test", all.Failing[0])
 		}
-		if oldHost := all.Hosts[2]; oldHost.Unavailable == "" || all.Unavailable != "" {
-			t.Errorf("want only the old host to be unavailable, and not the group: %+v", all)
-		}
-		if onlyB, _ := g.Traffic(t.Context(), 10, "b"); onlyB.Now != meterB.Traffic(1).Now || len(onlyB.Hosts) != 3 {
-			t.Errorf("want the figures of host b, and a list of all three hosts: %+v", onlyB)
+		if onlyB, _ := g.Traffic(t.Context(), 10, "b"); onlyB.Now != meterB.Traffic(1).Now || len(onlyB.Hosts) != 2 {
+			t.Errorf("want the figures of host b, and a list of both hosts: %+v", onlyB)
 		}
 		if _, err := g.Traffic(t.Context(), 10, "c"); !errors.Is(err, ErrUnknownHost) {
 			t.Errorf("an unknown host: %v", err)
@@ -84,5 +83,65 @@ func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 		if rate := *all.Hour.Rate[1]; rate != 200 {
 			t.Errorf("after b has left, the history has the rate %v, want 200", rate)
 		}
+
+		others["old"] = nil
+		<-time.After(readInterval)
+		all, _ = g.Traffic(t.Context(), 10, "")
+		if oldHost := all.Hosts[2]; oldHost.Unavailable == "" || all.Unavailable != "" {
+			t.Errorf("want the old host to be unavailable, but not the group: %+v", all)
+		}
 	})
+}
+
+// The owner serves 100 requests per second until it is cut off, and the standby serves them from then on.
+func TestAFailoverShowsNoOutage(t *testing.T) {
+	const lookAt, cutOffAt, end = 205, 405, 605 // seconds
+	for name, c := range map[string]struct{ lookedBefore, stillListed bool }{
+		"first look": {}, "first look, not yet forgotten": {stillListed: true},
+		"second look": {lookedBefore: true}, "second look, not yet forgotten": {lookedBefore: true, stillListed: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var owner, standby Meter
+				others, down := fakeChannel{"owner": &owner}, map[string]time.Time{}
+				g := &Group{Meter: &standby, Host: "standby", Channel: others, DownHosts: func(context.Context) map[string]time.Time { return down }}
+				for s := 1; s <= end; s++ {
+					<-time.After(time.Until(atSecond(s)))
+					serving, idle := &owner, &standby
+					if s > cutOffAt {
+						serving, idle = idle, serving
+					}
+					serving.Add(atSecond(s), encodeRecord(s, "a.test", 100, 0))
+					idle.Add(atSecond(s), nil)
+					if s == lookAt && c.lookedBefore {
+						_, _ = g.Traffic(t.Context(), 10, "")
+					}
+				}
+				expectRates := func(gapFrom, gapTo int) {
+					all, _ := g.Traffic(t.Context(), 10, "")
+					for s := 15; s < end; s += stepSeconds {
+						rate := all.Hour.Rate[int(atSecond(s).Sub(all.Hour.Start).Seconds())/stepSeconds]
+						if wantGap := s >= gapFrom && s <= gapTo; wantGap != (rate == nil) || rate != nil && *rate != 100 {
+							t.Fatalf("second %d is wrong: want a gap from %d to %d, and otherwise 100 requests per second", s, gapFrom, gapTo)
+						}
+					}
+				}
+
+				down["owner"], others["owner"] = atSecond(cutOffAt), nil
+				if !c.stillListed {
+					delete(others, "owner")
+				}
+				if c.lookedBefore {
+					expectRates(lookAt, cutOffAt)
+				} else {
+					expectRates(0, cutOffAt)
+				}
+
+				clear(down)
+				others["owner"] = &owner
+				<-time.After(readInterval)
+				expectRates(0, 0)
+			})
+		})
+	}
 }
