@@ -274,6 +274,7 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 	e.addProblems()
 	e.hintAtUnavailableProvider()
 	e.hintAtDroppedHeaders()
+	e.hintAtIgnoredClientIP(listener)
 	e.addGatewayProblems()
 	return e.Explanation, nil
 }
