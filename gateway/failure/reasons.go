@@ -81,7 +81,7 @@ func clientReasons() []Description {
 			Advice:      "Raise http.largeHeaderBufferSize in headgate.yaml, or send less.",
 		},
 		{
-			Reason: BodyTooLarge, Class: Refusal, Statuses: "413",
+			Reason: BodyTooLarge, Class: Refusal, Statuses: "413, cut",
 			Explanation: "the request body exceeds the size limit",
 			Advice:      "Raise the annotation proxy-body-size, or maxBodySize or httpRouteMaxBodySize in headgate.yaml.",
 		},

@@ -145,11 +145,22 @@ function _M.new(deps)
         return "invalid-response"
     end
 
+    --- Once the response has begun, nginx cannot send 413 for a streamed body. It cuts the response off, and records no cause.
+    local function streamed_body_is_too_large()
+        if get("content_length") then -- The length was announced or the body is complete, so it has passed the check.
+            return false
+        end
+        local limit = outcome.body_limit()
+        return limit > 0 and (tonumber(get("request_length")) or 0) > limit
+    end
+
     local function why_incomplete(status)
         if outcome.endpoint_timed_out() then
             return status == SWITCHING_PROTOCOLS and "tunnel-idle" or "response-timeout"
         elseif outcome.client_timed_out() then
             return "client-timeout"
+        elseif streamed_body_is_too_large() then
+            return "body-too-large"
         elseif get("request_completion") ~= "OK" and outcome.client_has_left() then
             return "client-closed"
         end

@@ -188,6 +188,18 @@ func backendCases() []failureCase {
 			name: "aborted-buffered", reason: "response-aborted", status: 200, annotations: annotate(buffered),
 			handler: writeAndClose(truncatedChunkedResponse),
 		},
+		{
+			name: "large-stream", reason: "body-too-large", status: 200, annotations: annotate("backend-protocol=GRPCS"),
+			edit: [2]string{"service: {name: large-stream", "service: {name: h2-stream"}, send: streamAfterResponse(2 << 20),
+		},
+		{
+			name: "small-limit", reason: "body-too-large", status: 200, annotations: annotate("backend-protocol=GRPCS", "proxy-body-size=10k"),
+			edit: [2]string{"service: {name: small-limit", "service: {name: h2-stream"}, send: streamAfterResponse(20 << 10),
+		},
+		{
+			name: "aborted-stream", reason: "response-aborted", status: 200, annotations: annotate("backend-protocol=GRPCS", "proxy-body-size=8m"),
+			edit: [2]string{"service: {name: aborted-stream", "service: {name: h2-stream"}, send: streamAfterResponse(2 << 20),
+		},
 		{reason: "application-400", status: 400, handler: respondWith(400)},
 		{reason: "application-4xx", status: 404, handler: respondWith(404)},
 		{reason: "application-5xx", status: 502, handler: respondWith(502)},
@@ -261,12 +273,41 @@ func (c failureCase) install(t *testing.T, g *testGateway) {
 	g.Write(c.id()+".yaml", ingressYAML, serviceYAML)
 }
 
+func startHTTP2Backend(t *testing.T, handler http.Handler) string {
+	server := httptest.NewUnstartedServer(handler)
+	server.EnableHTTP2 = true
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String()
+}
+
+// abortAfterReading returns a handler that begins its response before it reads the request's body, as a bidirectional stream does.
+func abortAfterReading(size int64) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, "the beginning")
+		_ = http.NewResponseController(w).Flush()
+		_, _ = io.CopyN(io.Discard, r.Body, size)
+		panic(http.ErrAbortHandler)
+	}
+}
+
+// streamAfterResponse sends size bytes of a body over HTTP/2 once the response has begun, and never ends that body.
+func streamAfterResponse(size int) sender {
+	return func(t *testing.T, g *testGateway, host string) {
+		body, stream := io.Pipe()
+		defer func() { _ = stream.Close() }()
+		client := g.HTTPClient()
+		client.Protocol = httpclient.HTTP2
+		response := client.Open(t, httpclient.Request{
+			Method: "POST", URL: "https://" + host + "/app", BodyReader: body, TLS: &tls.Config{InsecureSkipVerify: true},
+		})
+		_, _ = stream.Write(make([]byte, size))
+		_, _ = io.Copy(io.Discard, response.Body)
+	}
+}
+
 func installSharedObjects(t *testing.T, g *testGateway) {
 	ca := product.Issue(t, nil, "ca")
-	h2 := httptest.NewUnstartedServer(&backend.Backend{})
-	h2.EnableHTTP2 = true
-	h2.StartTLS()
-	t.Cleanup(h2.Close)
 	// The case ambiguous-url needs a second Ingress on its host, which protects /app/admin with an IP allow-list.
 	const adminIngress = `apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -281,7 +322,8 @@ spec:
 		product.Service{Name: "auth-401"}.At(startBackend(t, respondWith(401))),
 		product.Service{Name: "auth-403"}.At(startBackend(t, respondWith(403))),
 		product.Service{Name: "auth-dead"}.At(refusingEndpoints[0]),
-		product.Service{Name: "h2"}.At(h2.Listener.Addr().String()),
+		product.Service{Name: "h2"}.At(startHTTP2Backend(t, &backend.Backend{})),
+		product.Service{Name: "h2-stream"}.At(startHTTP2Backend(t, abortAfterReading(2<<20))),
 		product.TLSSecret("tls", product.Issue(t, ca, "site", "client-certificate.test", "misdirected.test")),
 		fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(ca)),
 		adminIngress)
