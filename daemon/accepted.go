@@ -70,6 +70,8 @@ type fileValidation struct {
 	checked bool
 	content []byte // the validated content, or the error message if the file was unreadable
 	errText string // why the file is invalid, or ""
+	// onlyReloadFailed is set if the file is valid by itself, but the running proxy has refused the change.
+	onlyReloadFailed bool
 }
 
 // The result only serves to detect changes, and a file that becomes unreadable must count as changed too.
@@ -82,11 +84,11 @@ func (rl *reloader) fileContentOrError() []byte {
 }
 
 // configFileError needs no reload, so the status shows a bad edit long before the next reboot would reveal it.
-func (rl *reloader) configFileError() string {
+func (rl *reloader) configFileError() (errText string, onlyReloadFailed bool) {
 	rl.validation.mu.Lock()
 	defer rl.validation.mu.Unlock()
 	if rl.file == "" {
-		return rl.validation.errText
+		return rl.validation.errText, rl.validation.onlyReloadFailed
 	}
 	content := rl.fileContentOrError()
 	isCached := rl.validation.checked && bytes.Equal(content, rl.validation.content)
@@ -94,7 +96,16 @@ func (rl *reloader) configFileError() string {
 		_, err := rl.loadNext()
 		rl.recordValidationLocked(content, err)
 	}
-	return rl.validation.errText
+	return rl.validation.errText, rl.validation.onlyReloadFailed
+}
+
+func (rl *reloader) recordRefusedReload(refusal error) {
+	rl.validation.mu.Lock()
+	defer rl.validation.mu.Unlock()
+	rl.validation.checked = true
+	rl.validation.content = rl.fileContentOrError()
+	rl.validation.errText = config.Explain(refusal)
+	rl.validation.onlyReloadFailed = true
 }
 
 func (rl *reloader) recordValidation(validationErr error) {
@@ -116,4 +127,5 @@ func (rl *reloader) recordValidationLocked(content []byte, validationErr error) 
 	rl.validation.checked = true
 	rl.validation.content = content
 	rl.validation.errText = errText
+	rl.validation.onlyReloadFailed = false
 }

@@ -106,12 +106,12 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		if len(report.Reload) > 0 {
 			err = fmt.Errorf("%s: %w", strings.Join(report.Reload, ", "), err)
 		}
-		// Mark headgate.yaml as invalid only if it can be the cause. It cannot if the reload was cancelled, or if none of its keys has changed,
+		// Blame headgate.yaml only if it can be the cause. It cannot if the reload was cancelled, or if none of its keys has changed,
 		// for example because only a file with custom nginx directives was edited.
 		currentYAML := rl.env.active.Load().yamlSettings()
 		changedKeys := currentYAML.Changes(next)
 		if ctx.Err() == nil && len(changedKeys) > 0 {
-			rl.recordValidation(err)
+			rl.recordRefusedReload(err)
 		}
 		return admin.Reconfiguration{}, err
 	}

@@ -64,6 +64,15 @@ func (rp *reporter) statusWithoutCertificates(loopStatus reconcile.Status) admin
 	return s
 }
 
+func (rp *reporter) addRefusedConfig(s *admin.Status) {
+	var onlyReloadFailed bool
+	if s.RefusedConfig, onlyReloadFailed = rp.reloader.configFileError(); onlyReloadFailed {
+		// The usual remedy is `headgate check`, which would call this file valid.
+		c := health.New(health.ConfigRefused, "the reload was refused, so the last good configuration is in use: %s", s.RefusedConfig)
+		s.Conditions = append(s.Conditions, c.WithRemedy("headgate reload  # after you have removed the cause, or undone the change"))
+	}
+}
+
 func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, assemble.Reports) {
 	base := rp.env.baseStatus
 	base.Time = time.Now()
@@ -73,7 +82,6 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 	base.ConfigMap = rp.configMapStatus()
 	base.RefusedIncludes = rp.env.active.Load().included.Refused
 	base.MissingIncludes = rp.env.active.Load().included.Unusable
-	base.RefusedConfig = rp.reloader.configFileError()
 	if keys := rp.reloader.awaitingRestart.Load(); keys != nil {
 		base.PendingRestart = pendingRestart("headgate", *keys)
 	}
@@ -81,6 +89,7 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 	base.ForwardingError = rp.plane.kernel.FailureMessage()
 	base.Tracing = admin.Tracing(rp.telemetry.traces.Stats())
 	base.Conditions = rp.observeSymptoms()
+	rp.addRefusedConfig(&base)
 	rp.components.all.Status(&base)
 	if rp.inputs.source.statusConflicts != nil {
 		loopStatus.Problems = slices.Concat(loopStatus.Problems, rp.inputs.source.statusConflicts())

@@ -132,7 +132,7 @@ groups:
         expr: headgate_config_refused == 1 or headgate_config_refused_includes > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "A file in /etc/headgate is invalid, so its last good version is in use. Run headgate check."}
+        annotations: {summary: "A file in /etc/headgate was refused, so its last good version is in use. Run headgate status."}
       - alert: HeadgateDirectivesMissing
         expr: headgate_config_missing_includes > 0
         for: 1m

@@ -98,7 +98,7 @@ func hostKinds() []Kind {
 		},
 		{
 			Code: ConfigRefused, Severity: Warning, Degrades: true, Topic: TopicHost,
-			Meaning: "The configuration file is invalid, so the last good version is in use.",
+			Meaning: "The configuration file is invalid, or its reload was refused, so the last good version is in use.",
 			Remedy:  "headgate check",
 		},
 		{
