@@ -25,7 +25,7 @@ func newStatus() *cobra.Command {
 remedy: conditions of the host, failing routes, expiring certificates, and errors of objects. Internals, such as workers and
 revisions, appear if they have a fault, or with --verbose. The states are:
 
-  ok               there is no condition; single objects may still have errors or warnings
+  ok               the host has no condition; if objects have errors, their number follows
   NEEDS ATTENTION  the host does its work, but for example a route fails, a worker has crashed, or another edge host is down
   DRAINED          'headgate drain' has moved the traffic away
   DEGRADED         the host cannot do all of its own work

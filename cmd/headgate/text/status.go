@@ -30,8 +30,9 @@ func VerboseStatus(w io.Writer, s admin.Status) error {
 func (p *statusPage) write(w io.Writer, s admin.Status) error {
 	p.Page, p.now = terminal.Page{LabelWidth: 13, ControlReplacement: ' '}, s.Time
 	conditions := s.AllConditions()
-	p.AddLine("headgate", "%s", formatState(conditions.State()))
-	p.printCauses(overview.Causes(s, conditions))
+	causes := overview.Causes(s, conditions)
+	p.AddLine("headgate", "%s", formatHeadline(conditions.State(), causes))
+	p.printCauses(causes)
 	printFailures(&p.Page, slices.DeleteFunc(slices.Clone(s.FailedRequests), func(f failure.Summary) bool {
 		return !p.verbose && (f.Class == failure.Routine || isListedAsCause(f, conditions, s.Problems))
 	}))
@@ -99,6 +100,20 @@ func (p *statusPage) forDuration(t time.Time) string {
 		return ""
 	}
 	return " for " + p.now.Sub(t).Round(time.Second).String()
+}
+
+// The state covers only the host, so it can be "ok" while objects have errors. It remains the first word, for scripts that look for it.
+func formatHeadline(state health.State, causes []overview.Attention) string {
+	errorCount := 0
+	for _, c := range causes {
+		if c.Severity == overview.Critical {
+			errorCount++
+		}
+	}
+	if state == health.OK && errorCount > 0 {
+		return fmt.Sprintf("%s, but the objects have %s", state, countOf(errorCount, "error"))
+	}
+	return formatState(state)
 }
 
 // formatState returns every state except "ok" in capitals, so that it stands out.

@@ -38,3 +38,23 @@ func TestStatusNamesAnAnnotationOnce(t *testing.T) {
 		t.Errorf("got:\n%s\nwant it to contain:\n%s", got, want)
 	}
 }
+
+func TestStatusIsPlainlyOKOnlyWithoutErrors(t *testing.T) {
+	now := time.Date(2026, 12, 31, 0, 0, 0, 0, time.UTC)
+	for _, c := range []struct {
+		status admin.Status
+		want   string
+	}{
+		{admin.Status{}, "ok"},
+		{admin.Status{Problems: []admin.Problem{{Warning: true}}}, "ok"},
+		{admin.Status{Problems: []admin.Problem{{Warning: true}, {}}}, "ok, but the objects have 1 error"},
+		{admin.Status{Certificates: []admin.Certificate{{ID: "shop/tls", NotAfter: now.Add(-time.Hour)}}}, "ok, but the objects have 1 error"},
+		{admin.Status{Problems: []admin.Problem{{}}, RefusedConfig: "unknown key"}, "DEGRADED"},
+	} {
+		s := c.status
+		s.Time, s.Ready, s.Proxy.Reachable, s.Source.Synced, s.Source.Healthy = now, true, true, true, true
+		if got := printToString(t, Status, s); !strings.HasPrefix(got, "headgate      "+c.want+"\n") {
+			t.Errorf("want the headline %q:\n%s", c.want, got)
+		}
+	}
+}
