@@ -3,10 +3,13 @@ package main
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"headgate/cmd/headgate/cli"
+	"headgate/cmd/headgate/text/terminal"
+	"headgate/config"
 )
 
 func execute(t *testing.T, args ...string) (string, int) {
@@ -35,6 +38,7 @@ clusters: [{name: blue, cluster: {server: "https://127.0.0.1:1"}}, {name: green,
 		{"help vip mvoe", `did you mean move\?`, 3},
 		{"help acme.emial", `did you mean acme.email\?`, 3},
 		{"help proxy.mode", `\Aproxy.mode\n  meaning +\w.*\n  values .*\n  default +external\n`, 0},
+		{"help gossip.peers", `\Agossip.members\n`, 0},
 		{"help keys acme", `\A(acme\..*\n(  .*\n)+\n?){5,}\z`, 0},
 		{"help vip", `Commands:\n  move .*\n  release .*\n  status .*\n\n`, 0},
 		{"validate --help", `headgate check`, 0},
@@ -80,6 +84,29 @@ func TestFirstHelpScreenIsShortAndHelpAllIsComplete(t *testing.T) {
 	for _, cmd := range commands() {
 		if cmd.IsAvailableCommand() && !strings.Contains(all, "\n  "+cmd.Name()+" ") {
 			t.Errorf("add %s to commandGroups", cmd.Name())
+		}
+	}
+}
+
+func TestEveryHelpScreenFits80Columns(t *testing.T) {
+	topics := [][]string{{"all"}}
+	for pending := commands(); len(pending) > 0; pending = append(pending[1:], pending[0].Commands()...) {
+		topics = append(topics, strings.Fields(pending[0].CommandPath()))
+	}
+	for _, key := range config.Keys() {
+		if section, _, _ := strings.Cut(key.Name, "."); !slices.Equal(topics[len(topics)-1], []string{"keys", section}) {
+			topics = append(topics, []string{"keys", section})
+		}
+	}
+	tooWide := regexp.MustCompile(`.{81,}`)
+	unbreakable := regexp.MustCompile(`\S{77,}`) // such as a list of ciphers
+	root := cli.NewRoot(commands())
+	for _, topic := range topics {
+		var help strings.Builder
+		screen := terminal.Screen{Writer: &help, Width: 80}
+		code := cli.Execute(t.Context(), root, append([]string{"help"}, topic...), screen, screen)
+		if lines := tooWide.FindAllString(unbreakable.ReplaceAllString(help.String(), ""), -1); code != 0 || len(lines) > 0 {
+			t.Errorf("help %v: got exit code %d, and these wide lines:\n%s", topic, code, strings.Join(lines, "\n"))
 		}
 	}
 }

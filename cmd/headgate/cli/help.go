@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"headgate/cmd/headgate/text/terminal"
 )
 
 // commandGroup is a section of the help. Names are separated by spaces, and stand in the order of use.
@@ -55,22 +57,57 @@ func WithSystemdCommands(root *cobra.Command) *cobra.Command {
 	return root
 }
 
+// helpWidth is also limited for a pipe, because that usually leads to a pager.
+func helpWidth(w io.Writer) int {
+	const usualWidth, narrowest, widest = 80, 60, 120
+	screen, _ := screenOf(w).(terminal.Screen)
+	return min(max(cmp.Or(screen.Width, usualWidth), narrowest), widest)
+}
+
 func printHelp(cmd *cobra.Command, _ []string) {
-	help := cmp.Or(cmd.Long, cmd.Short) + "\n"
+	width := helpWidth(cmd.OutOrStdout())
+	help := terminal.Reflow(cmp.Or(cmd.Long, cmd.Short), width)
 	switch {
 	case !cmd.HasParent():
-		help = listCommands(cmd, commandGroup.commonNames) + `
+		help = terminal.Reflow(listCommands(cmd, commandGroup.commonNames)+`
 More help:
   headgate help COMMAND   the flags, examples and exit codes of a command
   headgate help all       all commands
   headgate help keys      the configuration keys
   headgate help KEY       the default and meaning of a key, such as acme.email
-`
+`, width)
 	case cmd.Runnable() || cmd.HasSubCommands():
-		usage, details, _ := strings.Cut(cmd.UsageString(), "\n\n")
-		help = usage + "\n\n" + help + "\n" + details
+		usage, _, _ := strings.Cut(cmd.UsageString(), "\n\n")
+		help = terminal.WrapCommands(usage, width) + "\n" + help + describeUsage(cmd, width)
 	}
 	_, _ = io.WriteString(cmd.OutOrStdout(), help) // cobra takes no error from a help function
+}
+
+// describeUsage has the sections of cobra's usage text, which cobra cannot wrap.
+func describeUsage(cmd *cobra.Command, width int) string {
+	var b strings.Builder
+	addSection := func(title, body string) {
+		if body != "" {
+			fmt.Fprintf(&b, "\n%s:\n%s", title, body)
+		}
+	}
+	if len(cmd.Aliases) > 0 {
+		addSection("Aliases", "  "+cmd.NameAndAliases()+"\n")
+	}
+	addSection("Examples", terminal.WrapCommands(cmd.Example, width))
+	var subcommands strings.Builder
+	for _, sub := range cmd.Commands() {
+		if sub.IsAvailableCommand() {
+			fmt.Fprintf(&subcommands, "  %-*s  %s\n", sub.NamePadding(), sub.Name(), sub.Short)
+		}
+	}
+	addSection("Available Commands", terminal.Reflow(subcommands.String(), width))
+	addSection("Flags", terminal.Reflow(cmd.LocalFlags().FlagUsages(), width))
+	addSection("Global Flags", terminal.Reflow(cmd.InheritedFlags().FlagUsages(), width))
+	if cmd.HasAvailableSubCommands() {
+		b.WriteString("\n" + terminal.Reflow(fmt.Sprintf("'%s COMMAND --help' explains a command.", cmd.CommandPath()), width))
+	}
+	return b.String()
 }
 
 func listCommands(root *cobra.Command, namesOf func(commandGroup) []string) string {
@@ -81,7 +118,7 @@ func listCommands(root *cobra.Command, namesOf func(commandGroup) []string) stri
 			if i == 0 {
 				fmt.Fprintf(&b, "\n%s:\n", group.title)
 			}
-			fmt.Fprintf(&b, "  %-14s %s\n", name, findCommand(root, name).Short)
+			fmt.Fprintf(&b, "  %-14s  %s\n", name, findCommand(root, name).Short)
 		}
 	}
 	return b.String()
@@ -95,7 +132,8 @@ func newHelp() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root, topic := cmd.Root(), strings.Join(args, " ")
 			if topic == "all" {
-				_, err := io.WriteString(cmd.OutOrStdout(), listCommands(root, commandGroup.allNames))
+				out := cmd.OutOrStdout()
+				_, err := io.WriteString(out, terminal.Reflow(listCommands(root, commandGroup.allNames), helpWidth(out)))
 				return Failed(err)
 			}
 			target, rest, _ := root.Find(args)

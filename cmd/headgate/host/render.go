@@ -40,7 +40,7 @@ Exit codes:
   1  not rendered, or with --strict: there are errors
   3  invalid usage or configuration`,
 		Example: `  headgate render --manifests ./site --out /tmp/out
-  headgate render --manifests ./site --strict >/dev/null      a check for CI
+  headgate render --manifests ./site --strict >/dev/null    # a check for CI
   headgate render --manifests ./site -o json | jq .problems`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), cmd) },

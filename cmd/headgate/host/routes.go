@@ -20,7 +20,7 @@ func newRoutes() *cobra.Command {
 		Short: "List the hostnames and paths that are served",
 		Long: `routes lists the paths of all Ingresses, HTTPRoutes and GRPCRoutes, with their Service ports. STATE names the most serious fault
 of a route. It covers only the requests that have failed on this host. A route is shadowed if a rule of higher precedence takes
-all its requests.
+all its requests. A terminal that is too narrow for the table gets the paths listed under their objects.
 
 With a hostname, routes lists the paths of that name, of matching wildcards, and of rules for any host (*). It also prints the
 errors and warnings of their objects. 'headgate explain URL' shows which path gets a request.

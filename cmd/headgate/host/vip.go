@@ -31,7 +31,9 @@ asks the proxy on this host whether it can serve. The other commands talk to tha
 
 A VIP is configured in headgate.yaml:
 
-  gossip: {members: [192.0.2.11, 192.0.2.12], keyFile: /etc/headgate/gossip.key}
+  gossip:
+    members: [192.0.2.11, 192.0.2.12]
+    keyFile: /etc/headgate/gossip.key
   vip: {interface: eth0, addresses: [192.0.2.10]}`,
 	}
 	legacyImport := workstation.NewMigrateKeepalived()

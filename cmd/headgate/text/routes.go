@@ -14,23 +14,56 @@ import (
 	"headgate/ops/routes"
 )
 
-// Routes prints a table with one row for each path.
+// Routes prints a table with one row for each path. If the terminal is too narrow for it, the paths are listed under their objects.
 func Routes(w io.Writer, list []routes.Route) error {
 	if len(list) == 0 {
 		return terminal.Print(w, "no routes: create an Ingress or an HTTPRoute; 'headgate status' names those that are not served\n", 0)
 	}
-	var page strings.Builder
-	table := tabwriter.NewWriter(&page, 0, 0, columnGap, ' ', 0)
-	fmt.Fprintln(table, "HOSTNAME\tPATH\tTLS\tSERVICE PORTS\tOBJECT\tSTATE")
+	rows := [][]string{{"HOSTNAME", "PATH", "TLS", "SERVICE PORTS", "OBJECT", "STATE"}}
 	for _, r := range list {
-		cells := []string{routeHost(r), routePath(r), ifElse(r.TLS, "yes", "no"), routeBackends(r), r.Kind + " " + r.Object, routeState(r)}
-		for i, cell := range cells {
-			cells[i] = admin.OneLine(cell)
+		rows = append(rows, []string{routeHost(r), routePath(r), ifElse(r.TLS, "yes", "no"), routeBackends(r), routeObject(r), routeState(r)})
+	}
+	if table := alignColumns(rows); terminal.Fits(w, table) {
+		return terminal.PrintUnwrapped(w, table)
+	}
+	var page strings.Builder
+	for len(list) > 0 {
+		count := 1
+		for count < len(list) && routeObject(list[count]) == routeObject(list[0]) {
+			count++
 		}
-		fmt.Fprintln(table, strings.Join(cells, "\t"))
+		page.WriteString(admin.OneLine(routeObject(list[0])) + "\n" + formatPathsOfObject(w, list[:count]))
+		list = list[count:]
+	}
+	return terminal.Print(w, page.String(), 0)
+}
+
+// Each object has its own column widths, so that one long name does not widen all rows.
+func formatPathsOfObject(w io.Writer, list []routes.Route) string {
+	var rows [][]string
+	var stacked strings.Builder
+	for _, r := range list {
+		path := routePath(r) + ifElse(r.TLS, " (TLS)", "")
+		rows = append(rows, []string{"", routeHost(r), path, routeBackends(r), routeState(r)})
+		stacked.WriteString(alignColumns([][]string{{"", routeHost(r), path, routeState(r)}}))
+		if len(r.Backends) > 0 {
+			stacked.WriteString("    " + admin.OneLine(routeBackends(r)) + "\n")
+		}
+	}
+	table := alignColumns(rows)
+	return ifElse(terminal.Fits(w, table), table, stacked.String())
+}
+
+func alignColumns(rows [][]string) string {
+	var text strings.Builder
+	table := tabwriter.NewWriter(&text, 0, 0, columnGap, ' ', 0)
+	for _, cells := range rows {
+		for i, cell := range cells {
+			fmt.Fprint(table, admin.OneLine(cell), ifElse(i < len(cells)-1, "\t", "\n"))
+		}
 	}
 	_ = table.Flush() // A strings.Builder cannot fail.
-	return terminal.PrintUnwrapped(w, page.String())
+	return text.String()
 }
 
 // RoutesWithProblems prints Routes, and then each of their problems once.
@@ -67,14 +100,18 @@ func routePath(r routes.Route) string {
 	return r.Path + ifElse(r.Type != model.PathPrefix, " ("+string(r.Type)+")", "") + ifElse(r.When != "", " "+r.When, "")
 }
 
+func routeObject(r routes.Route) string { return r.Kind + " " + r.Object }
+
+// A Service has its namespace only if that differs from the object's.
 func routeBackends(r routes.Route) string {
+	namespace, _, _ := strings.Cut(r.Object, "/")
 	var backends []string
 	for _, b := range r.Backends {
 		details := countOf(b.Peers, "pod") + ifElse(b.Canary != nil, ", canary", "")
 		if b.Weight != nil {
 			details += fmt.Sprintf(", weight %d", *b.Weight)
 		}
-		backends = append(backends, fmt.Sprintf("%s (%s)", b.Upstream, details))
+		backends = append(backends, fmt.Sprintf("%s (%s)", strings.TrimPrefix(string(b.Upstream), namespace+"/"), details))
 	}
 	return cmp.Or(strings.Join(backends, ", "), "-")
 }
@@ -87,8 +124,13 @@ func routeState(r routes.Route) string {
 }
 
 func routeFault(r routes.Route) string {
-	if r.Cause == "" {
-		return cmp.Or(r.Unavailable, "ok") // A daemon of release 0.5 names no cause.
+	switch {
+	case r.Cause != "":
+		return fmt.Sprintf("%s (%s)", r.Cause, r.Severity.Label())
+	case r.Unavailable != "": // A daemon of release 0.5 names no cause.
+		return r.Unavailable
+	case r.Traffic.ErrorShare > 0:
+		return formatPercent(r.Traffic.ErrorShare) + " 5xx"
 	}
-	return fmt.Sprintf("%s (%s)", r.Cause, r.Severity.Label())
+	return "no failures seen" // Without requests or health checks, a dead pod looks the same as a working one.
 }

@@ -50,7 +50,7 @@ func TestRefusingPodsAreOneCauseThatOutranksAHarmlessProblem(t *testing.T) {
 	mustContain(t, g.Output("status"), "connection-refused (error)", "typo.test", "shop.test")
 	mustContain(t, g.Output("routes", "typo.test"), "connection-refused (error)", "InvalidAnnotation")
 	mustContain(t, g.Output("routes", "typo.test", "-o", "json"), `"total": 1`, `"rate limit"`)
-	mustContain(t, g.Output("routes"), "Ingress default/blog  ok")
+	mustContain(t, g.Output("routes"), "Ingress default/blog  no failures seen")
 	mustContain(t, g.Output("routes", "other.test"), "no route serves")
 	for command, want := range map[string]string{"routes": "blog.test", "backends": "default/web/80", "explain": "http://shop.test/"} {
 		output, err := exec.CommandContext(t.Context(), product.Binary(), "__complete", command, "--config", g.Config, "").Output()

@@ -34,6 +34,17 @@ func PrintUnwrapped(w io.Writer, text string) error {
 	return err
 }
 
+// Fits reports whether w can show each line of text without breaking it.
+func Fits(w io.Writer, text string) bool {
+	screen, _ := w.(Screen)
+	for line := range strings.SplitSeq(text, "\n") {
+		if screen.Width > 0 && utf8.RuneCountInString(line) > screen.Width {
+			return false
+		}
+	}
+	return true
+}
+
 func wrap(text string, indent, width int) string {
 	// A command counts as one word, because a pasted line break would run half of it. Commands are quoted, or follow an arrow.
 	word := regexp.MustCompile(" *(?:(?:→|->) .*|kubectl [^;]*|`[^`]*`\\S*|'[^']*'\\S*|\\S+)")
