@@ -16,6 +16,7 @@ import (
 
 // WithFailures returns a table that also knows why requests fail. failures must be sorted by failure.Rank.
 func (t Table) WithFailures(failures []failure.Summary) Table {
+	t.failures = failures
 	t.faults = map[traffic.RouteKey]failure.Reason{}
 	for _, summary := range slices.Backward(failures) {
 		// Paths share their statistics, so only the model knows which of them is closed.

@@ -92,7 +92,8 @@ type Table struct {
 	Problems []problem.Problem
 	Traffic  func(model.HostName, ...model.Source) traffic.Figures
 	// faults has the most frequent reason of each route whose requests are failing.
-	faults map[traffic.RouteKey]failure.Reason
+	faults   map[traffic.RouteKey]failure.Reason
+	failures []failure.Summary
 }
 
 func (t Table) Describe(hit Hit) Route {

@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"slices"
 
+	"headgate/gateway/failure"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
 	"headgate/gateway/routecheck"
 	"headgate/ops/diff"
+	"headgate/sync/telemetry/traffic"
 )
 
 // Detail is the API's detailed view of one route, with its access checks and its non-default settings.
@@ -17,6 +19,8 @@ type Detail struct {
 	Certificate model.CertificateID `json:"certificate,omitempty"`
 	Checks      []routecheck.Check  `json:"checks,omitempty"`
 	Settings    []Setting           `json:"settings,omitempty"`
+	// Failures says why requests of the route have failed on this host in the last five minutes.
+	Failures []failure.Summary `json:"failures,omitempty"`
 }
 
 // Setting is one setting of a route. Its name is the annotation that sets it, such as "proxy-body-size", as in `headgate diff`.
@@ -51,6 +55,11 @@ func (t Table) Detail(hit Hit) Detail {
 	d := Detail{Route: t.Describe(hit), Certificate: hit.host.Certificate}
 	for _, r := range hit.variants {
 		d.Checks = appendMissing(d.Checks, routecheck.Checks(r))
+	}
+	for _, summary := range t.failures {
+		if slices.ContainsFunc(hit.variants, func(r *model.Route) bool { return trafficKey(hit.host, r) == traffic.RouteOf(summary) }) {
+			d.Failures = append(d.Failures, summary)
+		}
 	}
 	return d
 }

@@ -1866,6 +1866,7 @@ export interface RoutesDetail {
   certificate?: string;
   checks?: RoutesCheck[];
   settings?: RoutesSetting[];
+  failures?: FailureSummary[];
 }
 
 export interface RoutesRoute {

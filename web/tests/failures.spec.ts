@@ -39,6 +39,13 @@ test("failed requests are listed with their reasons", async ({ page, gateway }) 
     await expect(row(page, "api.example.com")).toContainText("rate limit");
   });
 
+  await test.step("a route's page has its own line of the overview", async () => {
+    await follow(page, "blog.example.com/");
+    await expect(card(page, "Route")).toBeVisible();
+    await expect(rows).toHaveText([/application-5xx.*Read the pods' logs/]);
+    await look(page, "failing-route");
+  });
+
   await test.step("the explanation of a request lists only the failures of its route", async () => {
     await follow(page, "Ask");
     await page.getByLabel("URL or curl").fill("http://api.example.com/");

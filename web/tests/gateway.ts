@@ -82,6 +82,11 @@ export class Gateway {
     this.vip = this.spawn("nsenter", `--net=${process.env[`HEADGATE_TEST_NETNS${this.number}`]}`, binary, "vip", "run");
   }
 
+  async restartDaemon() {
+    if (this.daemon?.kill()) await once(this.daemon, "exit");
+    await this.start();
+  }
+
   async stop() {
     for (const child of [this.vip, this.daemon]) if (child?.kill()) await once(child, "exit");
   }

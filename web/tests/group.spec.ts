@@ -70,6 +70,16 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
   await look(page, "tcp-udp");
   await follow(page, "1 of 1 ready");
   await expect(row(page, "db-1")).toContainText("up");
+
+  await test.step("a host that is down stays in the count, even if its figures were never fetched", async () => {
+    await second.stop();
+    await gateway.restartDaemon();
+    await gateway.signIn(page);
+    await eventually(async () => {
+      await hurry(page);
+      expect(await requests.innerText()).toContain("on 1 of 2 hosts");
+    });
+  });
 });
 
 test("a BGP session says why it is down", async ({ page, gateway }) => {

@@ -17,11 +17,12 @@ test("a small site", async ({ page, gateway }) => {
   gateway.write(
     "manifests/shop.yaml",
     manifests([
-      ingress("shop", { "/": "web", "/cart": "cart" }, { secretName: "shop" }),
+      ingress("shop", { "/": "web", "/cart": "cart", "/idle": "idle" }, { secretName: "shop" }),
       ingress("api", { "/": "cart" }, { annotations: { "enable-cors": "true" } }),
       ingress("old", { "/": "gone" }),
       secret("shop", 5),
       ...service("web", [true]),
+      ...service("idle", [false, true]),
       ...service("cart", [true, true, false]),
     ]),
   );
@@ -63,7 +64,7 @@ test("a small site", async ({ page, gateway }) => {
 
   await test.step("pods say why they are out", async () => {
     await follow(page, "Services");
-    await expect(row(page, "shop/web/80")).toContainText("healthy");
+    await expect(row(page, "shop/idle/80")).toContainText("no failures seen");
     await look(page, "services");
     await follow(page, "shop/cart/80");
     await expect(row(page, "cart-3")).toContainText("not ready");

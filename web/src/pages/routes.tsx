@@ -4,6 +4,7 @@ import { plural, rate } from "../format";
 import { linkTo } from "../location";
 import { Badge, Card, Fact, Failure, Heading, Tags } from "../parts/basics";
 import { Checks, Policies } from "../parts/checks";
+import { Failures } from "../parts/failures";
 import { figureColumns } from "../parts/figures";
 import { Level, Problem, Problems } from "../parts/problems";
 import { Choice, type Column, counted, PagedTable, paging, Search, type View } from "../parts/table";
@@ -127,7 +128,7 @@ export function Route({ params }: View) {
   const { host, type, path, listener, when, object } = params;
   const { data, error } = useLive("GET /route", { query: { host, class: params.class, type, path, listener, when, object } });
   if (!data) return <Failure error={error} />;
-  const { route, certificate, checks, settings } = data;
+  const { route, certificate, checks, settings, failures } = data;
   return (
     <>
       <Heading title={(route.host || anyHost) + route.path}>
@@ -135,6 +136,7 @@ export function Route({ params }: View) {
         <a href={linkTo("changes", { q: route.host })}>Changes of this host</a>
       </Heading>
       <Failure error={route.unavailable && `This route ${failure(route)}: ${route.unavailable}`} />
+      <Failures failures={failures} />
       <Problems problems={route.problems} />
       <div class="columns">
         <Card title="Route">

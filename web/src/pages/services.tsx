@@ -16,7 +16,9 @@ function health(u: PeersUpstream) {
   if (u.down === u.peers) return <Badge tone="bad">all are down</Badge>;
   if (u.panic) return <Badge tone="bad">most are down or ejected</Badge>;
   if (u.down + u.ejected > 0) return <Badge tone="warn">some are down or ejected</Badge>;
-  return u.draining === u.peers ? <Badge tone="warn">all are draining</Badge> : <Badge tone="good">healthy</Badge>;
+  if (u.failureReason) return <Badge tone="warn">requests fail: {u.failureReason}</Badge>;
+  // Without requests or health checks, a dead pod looks the same as a working one.
+  return u.draining === u.peers ? <Badge tone="warn">all are draining</Badge> : <Badge tone="idle">no failures seen</Badge>;
 }
 
 /** An upstream such as "shop/idp.example.com/443#url" is not a Service, but the host of a URL, for example an identity provider. */
