@@ -10,6 +10,8 @@ const markdown = new MarkdownIt({
 // A wide table scrolls inside this wrapper, so that it does not widen the page.
 markdown.renderer.rules.table_open = () => '<div class="table" tabindex="0"><table>';
 markdown.renderer.rules.table_close = () => "</table></div>";
+// A keyboard can scroll a wide code block only if the block can get the focus.
+const makeCodeFocusable = (/** @type {string} */ html) => html.replaceAll("<pre><code", '<pre><code tabindex="0"');
 
 const tabNames = ["Ingress", "HTTPRoute"];
 const tokensPerTab = 4; // a paragraph has three tokens, and a code block has one
@@ -21,7 +23,7 @@ export function renderPage({ tokens }) {
   const renderUpTo = (/** @type {number} */ end) => {
     const part = tokens.slice(position, end);
     position = end;
-    return markdown.renderer.render(part, markdown.options, {});
+    return makeCodeFocusable(markdown.renderer.render(part, markdown.options, {}));
   };
   let html = "";
   for (const start of tokens.keys()) {

@@ -1,6 +1,7 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { test as base, expect, type Page } from "@playwright/test";
+import { expectAccessible } from "./accessibility";
 import { Gateway } from "./gateway";
 import { podPort } from "./manifests";
 
@@ -53,21 +54,21 @@ export async function confirm(page: Page, outcome: string | RegExp) {
   await expect(dialog).toHaveCount(0);
 }
 
-/** Checks that the page fits a phone, and takes pictures if they are wanted. */
+/** Checks that the page fits a phone and is accessible in both themes, and takes pictures if they are wanted. */
 export async function look(page: Page, name: string) {
   const folder = process.env.HEADGATE_TEST_SCREENSHOTS;
-  const shoot = async (variant: string, colorScheme: "light" | "dark") => {
-    if (!folder) return;
+  const inspect = async (variant: string, colorScheme: "light" | "dark") => {
     await page.emulateMedia({ colorScheme });
     await expect(page.locator("html")).toHaveAttribute("data-theme", colorScheme);
-    await page.screenshot({ path: `${folder}/${name}-${variant}.png`, fullPage: true });
+    await expectAccessible(page, `${name}-${variant}`);
+    if (folder) await page.screenshot({ path: `${folder}/${name}-${variant}.png`, fullPage: true });
   };
   const desk = page.viewportSize();
   await page.setViewportSize({ width: 375, height: 740 });
   const tooWide = () => page.locator("html, .card").evaluateAll((all) => all.filter((box) => box.scrollWidth > box.clientWidth).length);
   await expect.poll(tooWide, name).toBe(0);
-  await shoot("phone", "dark");
+  await inspect("phone", "dark");
   if (desk) await page.setViewportSize(desk);
-  await shoot("dark", "dark");
-  await shoot("light", "light");
+  if (folder) await inspect("dark", "dark");
+  await inspect("light", "light");
 }

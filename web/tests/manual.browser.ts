@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { expect, type Page, test } from "@playwright/test";
 import { readManual, siteURL } from "../manual/pages.js";
+import { expectAccessible } from "./accessibility";
 import { basicQuestions, furtherQuestions, issueQuestions, publicQuestions } from "./manual-questions";
 
 let site: string;
@@ -145,6 +146,28 @@ test("the sidebars list every page, and links lead out of docs/ and back", async
   await expect(page.locator("[aria-current]")).toHaveText("Contributing");
   await page.locator("main a", { hasText: "small shared libraries" }).click();
   await expect(page.locator(":target")).toHaveText("One way to do each thing");
+});
+
+// Contrast is the slowest rule, and all pages share their colours. So only pages that together have each kind of element are tested for it.
+test("axe-core finds nothing", async () => {
+  const urls = [...readManual("..").pages.values()].map(({ url }) => url);
+  for (const url of urls) {
+    await page.goto(site + url);
+    await expectAccessible(page, url, { rules: { "color-contrast": { enabled: false } } });
+  }
+  for (const { colorScheme, width } of [
+    { colorScheme: "light", width: 1360 },
+    { colorScheme: "dark", width: 390 },
+  ] as const) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize({ width, height: 800 });
+    for (const url of ["applications/common-tasks.html", "comparison.html"]) {
+      await page.goto(site + url);
+      await expectAccessible(page, `${url}, ${colorScheme}`);
+    }
+    await firstThreeResults("upload size");
+    await expectAccessible(page, `the search, ${colorScheme}`);
+  }
 });
 
 test("on a phone, no page or table scrolls sideways, and a button opens the sidebar", async () => {

@@ -32,7 +32,7 @@ function candidates(vip: OverviewVIP) {
 const columns: Column<OverviewVIP>[] = [
   ...ownerColumns,
   { title: "Candidates", cell: candidates },
-  { title: "", number: true, cell: (vip) => <Move vip={vip} /> },
+  { title: "Action", number: true, cell: (vip) => <Move vip={vip} /> },
 ];
 
 const sessionColumns: Column<PeeringSession>[] = [

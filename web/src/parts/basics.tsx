@@ -49,9 +49,10 @@ export function Failure({ error }: { error: string | undefined }) {
   ) : null;
 }
 
-export function Card({ title, aside, children }: Parent & { title?: string; aside?: ComponentChildren }) {
+/** A card scrolls if its content is too wide. One without links needs `focusable`, or a keyboard could not scroll it. */
+export function Card({ title, aside, focusable, children }: Parent & { title?: string; aside?: ComponentChildren; focusable?: boolean }) {
   return (
-    <section class="card" aria-label={title}>
+    <section class="card" aria-label={title} tabIndex={focusable ? 0 : undefined}>
       {title && (
         <header class="row">
           <h2 class="grow">{title}</h2>

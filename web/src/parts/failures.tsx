@@ -19,7 +19,7 @@ const failureId = (f: FailureSummary) => [f.host, f.kind, f.object, f.service, f
 export function Failures({ failures }: { failures: FailureSummary[] | null | undefined }) {
   if (!failures?.length) return null;
   return (
-    <Card title="Failures of the last 5 minutes">
+    <Card title="Failures of the last 5 minutes" focusable>
       <Table rows={failures} columns={columns} id={failureId} empty="" />
     </Card>
   );
