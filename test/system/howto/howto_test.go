@@ -56,7 +56,8 @@ func TestPages(t *testing.T) {
 	product.Must(t, err)
 	// A group is a list of guides that run one after the other, as one subtest. The slowest groups are listed here, so that they start first.
 	// Each remaining guide then becomes a group of its own.
-	groups := append(slices.Clone(sharedClusters), []string{quickStart}, []string{"replace-a-cluster"}, []string{"common-tasks"})
+	groups := append(slices.Clone(sharedClusters), []string{quickStart}, []string{wholeSite},
+		[]string{"replace-a-cluster"}, []string{"common-tasks"})
 	for _, name := range slices.Sorted(maps.Keys(guides)) {
 		if name != dmz && !slices.Contains(slices.Concat(groups...), name) {
 			groups = append(groups, []string{name})
@@ -72,11 +73,14 @@ func TestPages(t *testing.T) {
 			defer func() { <-slots }()
 			t.Run(name, func(t *testing.T) {
 				// This function runs twice. The outer process only starts itself again in isolation, and the inner process follows the pages.
-				if os.Getenv(scratchVariable) == "" {
+				switch {
+				case os.Getenv(scratchVariable) == "":
 					rerunIsolated(t, name)
-				} else if name == quickStart {
+				case name == quickStart:
 					followQuickStart(t)
-				} else {
+				case name == wholeSite:
+					followRecipes(t)
+				default:
 					followPages(t, group)
 				}
 			})
