@@ -150,14 +150,15 @@ vulncheck: ## look for known vulnerabilities that our code calls
 	@$(GO_ENV) scripts/vulncheck.sh
 
 ##@ Single suites and long runs
-.PHONY: test-matrix test-boot test-kernel test-kubernetes test-conformance test-traefik test-cache-suite test-random-long test-chaos-long
+.PHONY: test-matrix test-boot test-kernel test-arm64 test-kubernetes test-conformance test-traefik test-cache-suite test-random-long test-chaos-long
 .PHONY: test-kubeadm test-nodes test-protection-long fuzz
 
-test-matrix: need-root testcluster ## run the other variants: Debian's kernels, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.5, macOS
+test-matrix: need-root testcluster ## run the other variants: Debian's kernels, arm64, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.5, macOS
 	@scripts/install-deps.sh full
 	@$(MAKE) build build-macos
 	@$(MAKE) test-kernel
 	@$(MAKE) test-kernel KERNEL=6.12
+	@$(MAKE) test-arm64
 	@$(MAKE) test-package PACKAGE=test/integration/cli RACE=1
 	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/doctor -run TestFirewalls -all-firewalls
 	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/acme -run TestThreeHosts -names 500
@@ -181,6 +182,10 @@ test-boot: ## boot hosts (systemd-nspawn), install the package and try what an a
 test-kernel: ## run the tests of the kernel side in qemu, under Debian's own kernel (KERNEL=6.12 for another; PACKAGES=REGEX, TESTS=REGEX)
 	@scripts/install-deps.sh kernel
 	@scripts/test-kernel.sh $(KERNEL)
+
+test-arm64: need-root ## install the arm64 package on a booted Debian in qemu, and serve HTTPS on a VIP (root)
+	@scripts/install-deps.sh kernel
+	@scripts/test-arm64.sh
 
 test-kubernetes: need-root ## run the quick start and a cluster's whole life on complete clusters (root, micromamba, cgroup v1; KUBERNETES=1.34)
 	@scripts/install-deps.sh full

@@ -9,7 +9,7 @@
 #   scripts/install-deps.sh proxy         for `make test-proxy`
 #   scripts/install-deps.sh gate          for `.ci/run` and `make test-proofs`
 #   scripts/install-deps.sh full          for `make test-full`
-#   scripts/install-deps.sh kernel        for `make test-kernel`
+#   scripts/install-deps.sh kernel        for `make test-kernel` and `make test-arm64`
 #   scripts/install-deps.sh docs          for `make docs`
 #   scripts/install-deps.sh bench         for the benchmarks
 #   scripts/install-deps.sh release       for `make release`
@@ -40,7 +40,7 @@ full_packages=(
   busybox
   mariadb-server-core mariadb-client-core
 )
-kernel_packages=(qemu-system-x86)
+kernel_packages=(qemu-system-arm kmod e2fsprogs xz-utils)
 bench_packages=(util-linux wrk valgrind haproxy libnginx-mod-stream keepalived nftables iptables ipvsadm frr bird2 mmdebstrap debian-archive-keyring)
 # A Node from elsewhere brings its own npm, and conflicts with Debian's packages.
 command -v node >/dev/null || check_packages+=(nodejs)
