@@ -49,7 +49,7 @@ mkdir -p "$modules" root/{bin,sbin} result
 (
   cd "$(find packages -type d -path "*/modules/$release")"
   find kernel -type f -regextype posix-extended \
-    -regex 'kernel/(net/(netfilter|ipv4|ipv6|bridge|802|8021q|llc|sched|9p)|fs/(9p|netfs|fscache|overlayfs)|drivers/virtio)/.*|.*/(veth|tun|vxlan|macvlan|dummy|libcrc32c|crc32c_generic)\.ko.*' \
+    -regex 'kernel/(net/(netfilter|ipv4|ipv6|bridge|802|8021q|llc|sched|9p)|fs/(9p|netfs|fscache|overlayfs)|drivers/virtio)/.*|.*/(veth|tun|vxlan|macvlan|dummy|bonding|tls|libcrc32c|crc32c_generic)\.ko.*' \
     -exec cp --parents --target-directory "$modules" {} +
 )
 cp "$(find packages -type f -name busybox -path '*/bin/*')" root/bin/

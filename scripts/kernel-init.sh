@@ -18,6 +18,9 @@ mount -t overlay -o lowerdir=/machine,upperdir=/changes/upper,workdir=/changes/w
 mount -t proc proc /guest/proc
 mount -t sysfs sys /guest/sys
 mount -t devtmpfs dev /guest/dev
+mount -t cgroup2 cgroup /guest/sys/fs/cgroup
+mkdir /guest/dev/pts
+mount -t devpts pts /guest/dev/pts
 mount -t tmpfs run /guest/run
 mkdir -m 1777 /guest/run/tmp
 ln -s /proc/self/fd /guest/dev/fd

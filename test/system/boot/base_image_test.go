@@ -45,7 +45,7 @@ func ensureBaseImage(ctx context.Context) (string, error) {
 }
 
 // The image of the tests of network managers has all of them installed and none enabled. It also has the dependencies of headgate's
-// package, which saves each host their installation.
+// package, because installing them under emulation would take minutes.
 const (
 	managerPackages = "systemd systemd-sysv dbus iproute2 polkitd nftables procps logrotate netbase " +
 		"network-manager netplan.io ifupdown ifenslave isc-dhcp-client " + proxyPackages

@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -85,7 +86,8 @@ func checkTestTimeout() error {
 
 // runInOwnProcess runs the calling test again in a child process, which has its own network namespace and lab, so that tests can run
 // in parallel. In the parent, it waits for the child and returns true, and the test must then return. In the child, it returns false.
-func runInOwnProcess(t *testing.T) bool {
+// A wrapper is a command that takes the child's command line as further arguments.
+func runInOwnProcess(t *testing.T, wrapper ...string) bool {
 	t.Helper()
 	if os.Getenv(labDirEnv) != "" {
 		return false
@@ -102,9 +104,11 @@ func runInOwnProcess(t *testing.T) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), self, "-test.v", "-test.run=^"+t.Name()+"$", "-debian="+*debian, "-from="+*release,
-		fmt.Sprint("-variants=", *variants))
-	cmd.Args = append(cmd.Args, "-kubernetes="+*kubernetesRelease)
+	command := slices.Concat(wrapper, []string{
+		self, "-test.v", "-test.run=^" + t.Name() + "$", "-debian=" + *debian, "-from=" + *release, fmt.Sprint("-variants=", *variants),
+		"-kubernetes=" + *kubernetesRelease,
+	})
+	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
 	if end, ok := t.Deadline(); ok { // the child must time out first, so that the parent can still print its output
 		cmd.Args = append(cmd.Args, "-test.timeout="+(time.Until(end)*95/100).String())
 	}

@@ -14,6 +14,7 @@ import (
 const (
 	publicSwitch     = "public0"     // leads to the router of the address pool
 	managementSwitch = "management0" // has a default route that leads nowhere
+	trunkSwitch      = "trunk0"      // carries the LAN as VLAN 77
 )
 
 // managerSetup describes a host under one network manager. Each has its pool on eth1, and configures that by the manual.
@@ -78,6 +79,16 @@ func ifupdownSetup() managerSetup {
 		unit: "networking", lan: "eth0", vip: sharedAddress,
 		ports:      []port{{"eth0", bridge}, {"eth1", publicSwitch}, {"eth2", bridge}},
 		writeFiles: writeInterfaces("auto eth2\niface eth2 inet manual\nauto eth0\niface eth0 inet static\n"),
+	}
+}
+
+// bondSetup has a VLAN on a bond of two ports.
+func bondSetup() managerSetup {
+	return managerSetup{
+		unit: "networking", lan: "bond0.77", vip: sharedAddress,
+		ports: []port{{"eth0", trunkSwitch}, {"eth1", publicSwitch}, {"eth2", trunkSwitch}},
+		writeFiles: writeInterfaces("auto bond0\niface bond0 inet manual\n  bond-slaves eth0 eth2\n  bond-mode active-backup\n" +
+			"  bond-miimon 100\nauto bond0.77\niface bond0.77 inet static\n"),
 	}
 }
 

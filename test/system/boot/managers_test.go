@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -25,6 +26,34 @@ func TestAPairUnderNetplan(t *testing.T) { testManagedPair(t, netplanSetup()) }
 
 func TestAPairUnderIfupdown(t *testing.T) { testManagedPair(t, ifupdownSetup()) }
 
+func TestAPairOnABondWithAVLAN(t *testing.T) {
+	testManagedPair(t, bondSetup(), withBondsAndVLANs(t)...)
+}
+
+// withBondsAndVLANs returns a wrapper that runs a test under Debian's kernel in qemu, unless this machine's kernel has both.
+func withBondsAndVLANs(t *testing.T) []string {
+	const probe = `unshare --net sh -c 'ip link add bond9 type bond && ip link add link bond9 name vlan9 type vlan id 9'`
+	if os.Getenv(labDirEnv) != "" || shell(t.Context(), "", probe) == nil {
+		return nil
+	}
+	if runtime.GOARCH != "amd64" {
+		t.Skip("this kernel lacks bonds or VLANs, and the tests under Debian's kernel run only on amd64")
+	}
+	needs.OrSkip(t, needs.Programs("qemu-system-x86_64"))
+	kernel, err := exec.CommandContext(t.Context(), "../../../scripts/debian-kernel.sh").Output()
+	product.Must(t, err)
+	cache, err := os.UserCacheDir()
+	product.Must(t, err)
+	// The guest sees this machine's files through an overlay, on which the hosts' own overlays cannot keep their changes.
+	const moveLab = `lab=$(mktemp -d); ln -s "$` + labDirEnv + `"/* "$lab"; ` + labDirEnv + `=$lab exec "$@"`
+	return []string{
+		"../../../scripts/on-kernel.sh", strings.TrimSpace(string(kernel)),
+		"env", "XDG_CACHE_HOME=" + cache, "PACKAGE_VERSION=" + newVersion,
+		"HEADGATE_TEST_NETNS=1", // The guest has no network device, so it is isolated already.
+		"sh", "-ec", moveLab, "sh",
+	}
+}
+
 // managedPair is two hosts as administrators have them: with a network manager, several ports, names in /etc/hosts and a saved firewall.
 // After the setup, nobody repairs anything. The first host has the higher priority.
 type managedPair struct {
@@ -35,11 +64,11 @@ type managedPair struct {
 	stopDHCP func()
 }
 
-func testManagedPair(t *testing.T, setup managerSetup) {
+func testManagedPair(t *testing.T, setup managerSetup, wrapper ...string) {
 	needs.OrSkip(t, needs.Programs("busybox"))
 	image, err := ensureManagersImage(t.Context()) // The parent process builds it, because the child has no network.
 	product.Must(t, err)
-	if runInOwnProcess(t) {
+	if runInOwnProcess(t, wrapper...) {
 		return
 	}
 	startBackend(t)
@@ -68,7 +97,10 @@ const publicAddress = "203.0.113.5"
 
 func (p *managedPair) makeNetworks(t *testing.T) {
 	product.Must(t, shell(t.Context(), "", `for name; do ip link add "$name" up type bridge; done`,
-		publicSwitch, managementSwitch))
+		publicSwitch, managementSwitch, trunkSwitch))
+	if p.ports[0].bridge == trunkSwitch {
+		product.Must(t, shell(t.Context(), "", `ip link add link "$1" name vlan77 master "$2" up type vlan id 77`, trunkSwitch, bridge))
+	}
 	p.router = netns.New(t)
 	plugged := make(chan error)
 	product.Must(t, p.router.Do(func() error {
