@@ -50,7 +50,7 @@ install_package() {
   cp /job/shop.yaml /etc/headgate/manifests/
   cat >/etc/headgate/headgate.yaml <<END
 manifests: [/etc/headgate/manifests]
-proxy: {workers: 2}
+proxy: {workerProcesses: 2}
 vip: {interface: eth0, addresses: [$vip]}
 END
   echo "net.netfilter.nf_conntrack_max = $conntrack_max" >/etc/sysctl.d/90-conntrack.conf
