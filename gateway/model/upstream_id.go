@@ -50,7 +50,9 @@ func (id UpstreamID) Port() string {
 
 func (id UpstreamID) IsUDP() bool { return strings.HasPrefix(id.Variant(), string(UDP)) }
 
-func (id UpstreamID) IsStream() bool { return id.IsUDP() || strings.HasPrefix(id.Variant(), string(TCP)) }
+func (id UpstreamID) IsStream() bool {
+	return id.IsUDP() || strings.HasPrefix(id.Variant(), string(TCP))
+}
 
 func (id UpstreamID) IsURL() bool { return strings.HasPrefix(id.Variant(), URLVariant) }
 
