@@ -54,10 +54,6 @@ local PIPE_DONE, PIPE_EOF = 0x10, 0x40 -- nginx's flags upstream_done and upstre
 local SMALLEST_POINTER = 0x10000 -- a smaller value cannot be an address
 -- The length of a response that ends when the endpoint closes the connection.
 local UNTIL_CLOSED = -1
--- The lowest and highest offsets of client_max_body_size in a location's settings (ngx_http_core_loc_conf_t).
-local MIN_BODY_LIMIT_OFFSET, MAX_BODY_LIMIT_OFFSET = 18, 32
--- The defaults of the two fields that follow it, directio and directio_alignment.
-local DIRECTIO_OFF, DIRECTIO_ALIGNMENT = 0x7fffffffffffffffLL, 512
 
 -- The address of the function with which nginx reads from a TLS connection. The lookup fails in an nginx that is built without TLS.
 local nginx_has_tls, ssl_recv = pcall(function() return cast("void *", C.headgate_ssl_recv) end)
@@ -270,20 +266,6 @@ function _M.request_buffer_is_full()
     end
     local buffer = cast(REQUEST, get_request()).header_in
     return buffer ~= nil and buffer.start ~= nil and buffer.pos == buffer.limit
-end
-
---- Return client_max_body_size of the request's location, in bytes. It is 0 if there is no limit, or if the field is not found.
-function _M.body_limit()
-    if not fits.upstream then
-        return 0
-    end
-    local settings = cast(NUMBERS, cast(REQUEST, get_request()).loc_conf[0]) -- the core module is always the first
-    for offset = MIN_BODY_LIMIT_OFFSET, MAX_BODY_LIMIT_OFFSET do
-        if settings[offset + 1] == DIRECTIO_OFF and settings[offset + 2] == DIRECTIO_ALIGNMENT then
-            return tonumber(settings[offset])
-        end
-    end
-    return 0
 end
 
 function _M.client_timed_out()

@@ -139,7 +139,7 @@ typedef struct {
 struct headgate_request {
     uint32_t signature;
     headgate_connection *connection;
-    void *skipped[3], **loc_conf, *read_event_handler, *write_event_handler, **cache;
+    void *skipped[4], *read_event_handler, *write_event_handler, **cache;
     struct { void *handlers[2]; headgate_peer peer; } *upstream;
     /* An ngx_array_t of `count` headgate_try elements, each of `size` bytes. */
     struct { char *first; uintptr_t count, size; } *states;

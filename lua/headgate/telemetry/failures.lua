@@ -110,6 +110,7 @@ end
 --   get                reads an nginx variable (ffi/variable.lua)
 --   outcome            reads the state of the connections from nginx's C structs (ffi/outcome.lua)
 --   lacks_source_port  function(address) says whether no source port is left for an endpoint
+--   body_limit         function() returns the route's limit for a body of unknown length, in bytes, or nil
 --   report             function(status, reason) adds the request to the report of failures; false or nil to report nothing
 function _M.new(deps)
     local ngx = deps.ngx
@@ -150,8 +151,8 @@ function _M.new(deps)
         if get("content_length") then -- The length was announced or the body is complete, so it has passed the check.
             return false
         end
-        local limit = outcome.body_limit()
-        return limit > 0 and (tonumber(get("request_length")) or 0) > limit
+        local limit = deps.body_limit()
+        return limit ~= nil and (tonumber(get("request_length")) or 0) > limit
     end
 
     local function why_incomplete(status)
