@@ -87,8 +87,16 @@ func bondSetup() managerSetup {
 	return managerSetup{
 		unit: "networking", lan: "bond0.77", vip: sharedAddress,
 		ports: []port{{"eth0", trunkSwitch}, {"eth1", publicSwitch}, {"eth2", trunkSwitch}},
-		writeFiles: writeInterfaces("auto bond0\niface bond0 inet manual\n  bond-slaves eth0 eth2\n  bond-mode active-backup\n" +
-			"  bond-miimon 100\nauto bond0.77\niface bond0.77 inet static\n"),
+		// ifenslave would write to /sys, which is read-only in a container.
+		writeFiles: writeInterfaces(`auto bond0
+iface bond0 inet manual
+  pre-up [ -d /sys/class/net/bond0 ] || ip link add bond0 type bond
+  pre-up ip link set bond0 down && ip link set bond0 type bond mode active-backup miimon 100
+  pre-up for port in eth0 eth2; do ip link set $port down && ip link set $port master bond0 up; done
+  post-down ip link delete bond0
+auto bond0.77
+iface bond0.77 inet static
+`),
 	}
 }
 
