@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -180,7 +181,7 @@ func openTerminal(t *testing.T, lab *cnilab.Lab) *terminal {
 	t.Cleanup(func() {
 		_ = input.Close()
 		_ = cmd.Wait()
-		if log, err := os.ReadFile(dir + "/home/headgate-trial.log"); err == nil {
+		if log, err := os.ReadFile(filepath.Join(dir, "home", "headgate-trial.log")); err == nil {
 			t.Logf("the daemon's log:\n%s", log)
 		}
 	})

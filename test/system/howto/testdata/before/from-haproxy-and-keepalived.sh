@@ -10,6 +10,7 @@ cat "$SCRATCH/old.crt" "$SCRATCH/old.key" >"$SCRATCH/old.pem"
 
 # start_old_host HOST PRIORITY PEER
 start_old_host() {
+  # shellcheck disable=SC2087 # the variables are those of this function
   ssh "$1" 'cat >/etc/haproxy/haproxy.cfg' <<END
 defaults
   timeout connect 5s
@@ -30,6 +31,7 @@ listen api
   server cp2 192.0.2.22:6443 check
   server cp3 192.0.2.23:6443 check
 END
+  # shellcheck disable=SC2087 # the variables are those of this function
   ssh "$1" 'cat >/etc/keepalived/keepalived.conf' <<END
 vrrp_instance edge {
   interface eth0
