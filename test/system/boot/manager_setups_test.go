@@ -92,7 +92,7 @@ func bondSetup() managerSetup {
 iface bond0 inet manual
   pre-up [ -d /sys/class/net/bond0 ] || ip link add bond0 type bond
   pre-up ip link set bond0 down && ip link set bond0 type bond mode active-backup miimon 100
-  pre-up for port in eth0 eth2; do ip link set $port down && ip link set $port master bond0 up; done
+  pre-up for port in eth0 eth2; do ip link set $port down && ip link set $port master bond0; done
   post-down ip link delete bond0
 auto bond0.77
 iface bond0.77 inet static
