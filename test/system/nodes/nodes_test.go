@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 
 func TestHeadgateOnTheNodes(t *testing.T) {
 	if *release == "" {
-		t.Skip("it needs a complete cluster: make test-nodes runs it")
+		t.Skip("it needs a complete cluster: make test-matrix and make test-nodes run it")
 	}
 	s := newSite(t)
 	var cniChecks []func(*testing.T)
