@@ -217,6 +217,10 @@ func (n *node) watchCNI(t *testing.T) (assertUnchanged func(*testing.T)) {
 			t.Errorf("the pod network of %s has changed from\n%s\nto\n%s", n.Name, before, after)
 		}
 		for event := range strings.Lines(monitor.Log()) {
+			// A bridge announces each port again when its forward delay ends, 15 s after the pod's start. Those messages name no group.
+			if strings.Contains(event, " master cni0 state UP ") && !strings.Contains(event, " group ") {
+				continue
+			}
 			if slices.ContainsFunc([]string{"flannel.1", "cni0", "10.244.", "vxlan"}, func(s string) bool { return strings.Contains(event, s) }) {
 				t.Errorf("the pod network of %s has changed: %s", n.Name, event)
 			}
