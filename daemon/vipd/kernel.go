@@ -13,6 +13,7 @@ import (
 	"headgate/config"
 	"headgate/internal/statefile"
 	"headgate/vip/addr"
+	"headgate/vip/arp"
 	"headgate/vip/speaker"
 )
 
@@ -140,6 +141,9 @@ func (k *kernel) Link(name string) (speaker.Link, error) {
 		k.applySysctls([]string{name})
 	}
 	link := speaker.Link{Up: l.Up, HardwareAddr: l.HardwareAddr}
+	if link.OtherPorts, err = arp.OtherPorts(name); err != nil {
+		k.log.Debug("the other hosts may take a second port of this host for another machine", "err", err)
+	}
 	isBare, err := k.addresses.IsBare(name)
 	if err != nil {
 		k.log.Debug("it is not known whether the interface has its own address", "iface", name, "err", err)

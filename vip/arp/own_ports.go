@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -44,13 +45,34 @@ func (p *ownPorts) read() {
 	}
 	p.macs = map[string]bool{}
 	for _, l := range links {
-		mac := l.Attrs().HardwareAddr
-		// A macvtap interface has the address of its guest. All routers of a VRRP group share one address (RFC 9568 section 7.3).
-		isShared := l.Type() == "macvtap" || bytes.HasPrefix(mac, []byte{0x00, 0x00, 0x5e})
-		if l.Attrs().Flags&net.FlagUp != 0 && !isShared {
-			p.macs[string(mac)] = true
+		if l.Attrs().Flags&net.FlagUp != 0 && !hasSharedMAC(l) {
+			p.macs[string(l.Attrs().HardwareAddr)] = true
 		}
 	}
+}
+
+// A macvtap interface has the address of its guest. All routers of a VRRP group share one address (RFC 9568 section 7.3).
+func hasSharedMAC(l netlink.Link) bool {
+	return l.Type() == "macvtap" || bytes.HasPrefix(l.Attrs().HardwareAddr, []byte{0x00, 0x00, 0x5e})
+}
+
+// OtherPorts returns the MAC addresses of the other interfaces that can answer ARP for the addresses of iface. The oldest interface comes
+// first, so the physical ports precede those of containers. An interface that is down is included, because it can come up at any time.
+func OtherPorts(iface string) ([]net.HardwareAddr, error) {
+	links, err := netlink.LinkList()
+	if err != nil {
+		return nil, fmt.Errorf("list the interfaces: %w", err)
+	}
+	slices.SortFunc(links, func(a, b netlink.Link) int { return a.Attrs().Index - b.Attrs().Index })
+	var macs []net.HardwareAddr
+	for _, l := range links {
+		// A port of a bridge or a bond leaves ARP to its master.
+		usesARP := l.Attrs().Flags&net.FlagBroadcast != 0 && l.Attrs().MasterIndex == 0
+		if usesARP && l.Attrs().Name != iface && !hasSharedMAC(l) {
+			macs = append(macs, l.Attrs().HardwareAddr)
+		}
+	}
+	return macs, nil
 }
 
 func (p *ownPorts) close() { p.kernel.Close() }

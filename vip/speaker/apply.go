@@ -2,6 +2,7 @@ package speaker
 
 import (
 	"bytes"
+	"maps"
 	"net"
 	"slices"
 	"time"
@@ -300,13 +301,17 @@ func (m *machine) buildEntry(vip *vipState, now time.Time) entry {
 
 // publishedMACAddresses returns the addresses by which the members recognize this host's ARP and NDP packets.
 func (m *machine) publishedMACAddresses() []net.HardwareAddr {
-	var addresses []net.HardwareAddr
-	for _, l := range m.links {
-		if len(l.HardwareAddr) == macAddressBytes {
-			addresses = append(addresses, l.HardwareAddr)
+	var ofVIPs, otherPorts, addresses []net.HardwareAddr
+	for _, name := range slices.Sorted(maps.Keys(m.links)) {
+		ofVIPs = append(ofVIPs, m.links[name].HardwareAddr)
+		otherPorts = append(otherPorts, m.links[name].OtherPorts...)
+	}
+	// The other ports come last, because the list may be cut.
+	for _, mac := range slices.Concat(ofVIPs, otherPorts) {
+		if len(mac) == macAddressBytes && !slices.ContainsFunc(addresses, func(a net.HardwareAddr) bool { return bytes.Equal(a, mac) }) {
+			addresses = append(addresses, mac)
 		}
 	}
-	slices.SortFunc(addresses, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
 	return addresses[:min(len(addresses), maxMACAddresses)]
 }
 

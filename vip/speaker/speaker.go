@@ -54,6 +54,8 @@ type Address struct {
 type Link struct {
 	Up           bool // administratively up and with a carrier
 	HardwareAddr net.HardwareAddr
+	// OtherPorts are the MAC addresses with which the host's other interfaces answer ARP for this interface's VIPs, if they share its network.
+	OtherPorts []net.HardwareAddr
 	// UnreachableReason says why the host could not respond for a /32 IPv4 VIP on this interface, such as a missing route. It is usually "".
 	UnreachableReason string
 	// BareReason says why no VIP may be on this interface until the host's own address is back. It is usually "".

@@ -107,7 +107,7 @@ type MemberStatus struct {
 	Draining bool          `json:"draining"`
 	Leaving  bool          `json:"leaving"`
 	Error    string        `json:"error,omitempty"` // why its messages cannot be decoded
-	// MACAddresses are those of the member's interfaces for VIPs.
+	// MACAddresses are those of the member's interfaces for VIPs, and of its other ports that may answer ARP for them.
 	MACAddresses []string `json:"hardware,omitempty"`
 	// ServesBetter is set if the member has an advantage over this host, such as a newer state.
 	ServesBetter bool `json:"servesBetter,omitempty"`

@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
 	"headgate/vip/heartbeat"
+	"headgate/vip/speaker"
 )
 
 // This file tests TCP and UDP Services on edge hosts with unusual networking, such as bridges and policy routing.
@@ -137,6 +138,27 @@ func testHandoverOverSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 		return hasAddress(t, b, public4(25)) && !hasAddress(t, a, public4(25))
 	})
 	connect(t, public.router, anySource, s)
+}
+
+// Both ports of the owner answer a probe, and the first answer counts. So the test silences the VIP's own interface.
+func testSecondPortOfTheOwner(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	lab.NewPods(t, 50)
+	lab.LAN.Join(t, a.Namespace, "eth1")
+	s := viplab.Service(model.TCP, pool4, 5000, 50)
+	lab.Start(t)
+	lab.Serve(t, s)
+	lab.MoveAllVIPs(t, a)
+	shell(t, a.Namespace, `nft 'add table arp slow; add chain arp slow in { type filter hook input priority 0; }
+		add rule arp slow in iifname eth0 arp daddr ip `+pool4.String()+` drop'`)
+	b.StopVIP(t)
+	b.StartVIP(t)
+	lab.Serve(t, s)
+	netns.Eventually(t, viplab.WaitTimeout, "the standby could take the address", func() bool {
+		return slices.ContainsFunc(b.Status(t).VIPs, func(v speaker.VIPStatus) bool {
+			return slices.Contains(v.Addresses, pool4.String()+"/32 "+viplab.Interface) && len(v.Occupied) == 0
+		})
+	})
 }
 
 // convertToBridge turns a host's interface into a bridge whose frames pass through the IP firewall (br_netfilter), as with Docker.

@@ -89,6 +89,7 @@ func TestVIP(t *testing.T) {
 		{"services: three hosts, and affinity", testServiceAffinityWithThreeHosts},
 		{"services: the standby host as a client", testClientsOnStandbyHost},
 		{"services: a pool on a second interface", testHandoverOverSecondInterface},
+		{"services: a second port on the network", testSecondPortOfTheOwner},
 		{"services: guests of a bridge", testGuestsOnBridge},
 		{"services: all rules flushed", testRulesFlushed},
 		{"services: an address on a bridge", testServiceAddressOnBridge},
