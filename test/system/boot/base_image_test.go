@@ -48,7 +48,7 @@ func ensureBaseImage(ctx context.Context) (string, error) {
 // package, because installing them under emulation would take minutes.
 const (
 	managerPackages = "systemd systemd-sysv dbus iproute2 polkitd nftables procps logrotate netbase " +
-		"network-manager netplan.io ifupdown ifenslave isc-dhcp-client " + proxyPackages
+		"network-manager netplan.io ifupdown isc-dhcp-client " + proxyPackages
 	buildManagersImageScript = `mmdebstrap --quiet --variant=minbase --dpkgopt=force-unsafe-io --include="$2" "$1" "$3"
 systemctl --quiet --root="$3" disable NetworkManager networking nginx
 systemctl --quiet --root="$3" mask apt-daily.timer apt-daily-upgrade.timer getty.target console-getty.service \
