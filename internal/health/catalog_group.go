@@ -53,7 +53,7 @@ func groupKinds() []Kind {
 		{
 			Code: HostAddressChanged, Severity: Warning, Topic: TopicVIP,
 			Meaning: "This host no longer has the IP address with which it joined its group.",
-			Remedy:  "systemctl restart headgate-vip  # after correcting gossip.members",
+			Remedy:  "ip -brief address  # restore the address, or correct gossip.members and restart headgate-vip",
 		},
 		{
 			Code: GroupTooLarge, Severity: Warning, Topic: TopicVIP,

@@ -23,7 +23,7 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 	}
 	switch {
 	case len(vip.Addresses) == 0: // all its addresses were added at run time, and no probe has shown yet that any of them is free
-		return "none of its addresses is known to be free"
+		return "its addresses are still being probed, or other machines use them: see 'headgate services'"
 	case vip.releasedByAdmin:
 		return "released by the administrator: 'headgate undrain' or 'headgate vip move' makes it a candidate again"
 	case now.Before(vip.kernelBackoff.until):
