@@ -99,6 +99,13 @@ func (k *kernel) Apply(desired []speaker.Address, lifetime time.Duration) error 
 	return nil
 }
 
+func (k *kernel) Remove(ips []netip.Addr) error {
+	if err := k.addresses.Remove(ips); err != nil {
+		return fmt.Errorf("remove addresses: %w", err)
+	}
+	return nil
+}
+
 // updateMarker only logs a failure, because the addresses must be added regardless.
 func (k *kernel) updateMarker(lifetime time.Duration) {
 	wantMarker := lifetime >= k.longLifetime

@@ -209,6 +209,7 @@ func (f *fakeHost) Held() ([]speaker.Address, error) {
 	return f.held, nil
 }
 func (*fakeHost) Link(string) (speaker.Link, error) { return speaker.Link{Up: true}, nil }
+func (*fakeHost) Remove([]netip.Addr) error         { return nil }
 func (*fakeHost) Announce(speaker.Address) error    { return nil }
 func (*fakeHost) Watch([]speaker.Address)           {}
 func (*fakeHost) Publish([]byte)                    {}

@@ -168,6 +168,18 @@ func TestApplyAddsRefreshesAndRemoves(t *testing.T) {
 	h.wantAddresses(iface, "192.0.2.2/24", "2001:db8::2/64")
 }
 
+func TestRemoveKeepsOtherAddresses(t *testing.T) {
+	h := newHost(t, host4, host6)
+	h.apply(onEth0(vip4), onEth0(vip4.Next()), onEth0(vip6))
+	if err := h.set.Remove([]netip.Addr{vip4, vip6, host4.Addr()}); err != nil {
+		t.Fatal(err)
+	}
+	h.wantAddresses(iface, "192.0.2.2/24", "192.0.2.11/32", "2001:db8::2/64")
+	if h.stateFileContains(vip4) || !h.stateFileContains(vip4.Next()) {
+		t.Error("the state file does not list exactly the remaining address")
+	}
+}
+
 func TestAddKeepsOtherAddresses(t *testing.T) {
 	h := newHost(t, host4, host6)
 	add := func(addresses ...addr.Address) error { return h.set.Add(addresses) }

@@ -3,6 +3,8 @@ package addr
 import (
 	"errors"
 	"fmt"
+	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -51,11 +53,35 @@ func Cleanup(stateFile string) error {
 	return statefile.Remove(stateFile)
 }
 
+// Remove removes the given addresses if they are owned. All others stay, with their remaining lifetimes.
+func (s *Set) Remove(ips []netip.Addr) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	existing, err := listAddresses(s.kernel)
+	if err != nil {
+		return err
+	}
+	staying := map[stateEntry]bool{}
+	for _, e := range s.owned.list() {
+		if !slices.Contains(ips, e.IP) {
+			staying[e] = true
+		}
+	}
+	var changed changeLog
+	err = s.removeAllBut(staying, existing, &changed)
+	changed.logTo(s.log)
+	return err
+}
+
 func (s *Set) removeUnwanted(wanted []resolvedAddress, existing kernelListing, changed *changeLog) error {
 	wantedEntries := map[stateEntry]bool{}
 	for _, target := range wanted {
 		wantedEntries[target.entry()] = true
 	}
+	return s.removeAllBut(wantedEntries, existing, changed)
+}
+
+func (s *Set) removeAllBut(wantedEntries map[stateEntry]bool, existing kernelListing, changed *changeLog) error {
 	if !s.owned.hasEntriesOutside(wantedEntries) {
 		return nil
 	}

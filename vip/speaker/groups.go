@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"net/netip"
 	"slices"
 	"time"
 )
@@ -36,11 +37,39 @@ func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 		return err
 	}
 	return s.runInLoop(ctx, func(now time.Time) error {
-		alwaysProbe := func(Address) bool { return true }
-		s.machine.setGroups(now, groups, alwaysProbe)
-		s.machine.step(now) // applies the change to the kernel
-		return nil
+		return s.machine.replaceGroups(now, groups)
 	})
+}
+
+func (m *machine) replaceGroups(now time.Time, groups []VIP) error {
+	alwaysProbe := func(Address) bool { return true }
+	m.setGroups(now, groups, alwaysProbe)
+	m.step(now) // applies the change to the kernel, unless the process is still starting
+	if !m.nothingApplied {
+		return nil
+	}
+	return m.removeUnlistedAddresses(slices.Concat(m.VIPs, groups))
+}
+
+// removeUnlistedAddresses does not wait for the end of the start, because the caller is about to remove the rules that guard the addresses.
+func (m *machine) removeUnlistedAddresses(vips []VIP) error {
+	inherited, err := m.Kernel.Held()
+	if err != nil {
+		return err
+	}
+	isListed := map[netip.Addr]bool{}
+	for _, spec := range vips {
+		for _, a := range spec.Addresses {
+			isListed[a.IP] = true
+		}
+	}
+	var unlisted []netip.Addr
+	for _, a := range inherited {
+		if !isListed[a.IP] {
+			unlisted = append(unlisted, a.IP)
+		}
+	}
+	return m.Kernel.Remove(unlisted)
 }
 
 // mergeIntoVIPs handles the groups that have the name of a configured VIP. Such a group gets no state of its own: its addresses are

@@ -66,6 +66,8 @@ type Link struct {
 type Kernel interface {
 	// Apply adds or refreshes the desired addresses with the given lifetime, and removes all other VIP addresses.
 	Apply(desired []Address, lifetime time.Duration) error
+	// Remove removes some VIP addresses, and does not refresh the others.
+	Remove(ips []netip.Addr) error
 	// Held returns the VIP addresses that are currently configured.
 	Held() ([]Address, error)
 	// Link returns the state of an interface. An error counts as down.

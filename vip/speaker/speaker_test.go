@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/netip"
 	"strings"
 	"sync"
 	"testing"
@@ -46,6 +47,8 @@ func (h *testHost) Apply(desired []Address, _ time.Duration) error {
 	h.held = desired
 	return nil
 }
+
+func (*testHost) Remove([]netip.Addr) error { return errors.ErrUnsupported }
 
 func (h *testHost) Held() ([]Address, error) {
 	h.mu.Lock()

@@ -50,6 +50,13 @@ func (h *simHost) Apply(desired []Address, lifetime time.Duration) error {
 	return nil
 }
 
+func (h *simHost) Remove(ips []netip.Addr) error {
+	for _, ip := range ips {
+		delete(h.kernelAddresses, ip)
+	}
+	return nil
+}
+
 func (h *simHost) Held() ([]Address, error) {
 	var held []Address
 	for ip, a := range h.kernelAddresses {
