@@ -97,7 +97,11 @@ func (h *host) stop(name string, p *labhost.Process, signal syscall.Signal) {
 	began := time.Now()
 	if err := p.Stop(signal); err != nil {
 		h.lab.violate("%s of %s: %v", name, h.Name, err)
-	} else if signal == syscall.SIGTERM && (p.ExitCode() != 0 || time.Since(began) > unitStopTimeout) {
+		return
+	}
+	// A process that has only just started has no handler for the signal yet. systemd counts that end as clean, too.
+	isClean := p.ExitCode() == 0 || p.EndedBy(signal)
+	if signal == syscall.SIGTERM && (!isClean || time.Since(began) > unitStopTimeout) {
 		h.lab.violate("%s of %s has stopped with code %d after %v", name, h.Name, p.ExitCode(), time.Since(began))
 	}
 }
