@@ -87,8 +87,6 @@ func BackendKey(upstream model.UpstreamID, cluster string) sorted.Key {
 
 func (b *Backend) SortKey() sorted.Key { return BackendKey(b.Upstream, b.Cluster) }
 
-func (s *BackendSettings) namespace() string { return s.Upstream.Namespace() }
-
 // allowsPodIPs reports whether pod IPs should be tried. They are also the fallback if the mode is NodePort but there is no NodePort.
 func (s *BackendSettings) allowsPodIPs() bool {
 	return s.Mode != model.ReachNodePort || s.NodePort == 0

@@ -128,7 +128,7 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 			continue
 		}
 		var group *[]netip.AddrPort
-		switch namespace := endpoint.settings.namespace(); {
+		switch namespace := endpoint.settings.Upstream.Namespace(); {
 		case !seenNamespaces[namespace]:
 			group = &onePerNamespace
 			seenNamespaces[namespace] = true

@@ -176,7 +176,7 @@ func (p *Planner) networkPolicyMayExplainLoss() bool {
 			return false
 		}
 		for _, endpoint := range n.endpoints {
-			namespaces[endpoint.settings.namespace()] = true
+			namespaces[endpoint.settings.Upstream.Namespace()] = true
 			if len(namespaces) > 1 {
 				return false
 			}

@@ -67,17 +67,20 @@ func explainsMissingEndpoints(p admin.Problem, c health.Condition) bool {
 
 // foldUsersOfSecrets turns the warnings of the objects that use an invalid Secret into effects of its own problem. items[i] is problems[i].
 func foldUsersOfSecrets(problems []admin.Problem, items []Attention) []Attention {
-	var invalidSecrets []int
+	invalidSecrets := map[string][]int{} // by namespace
 	for i, p := range problems {
 		if p.Kind == "Secret" && p.Reason == string(problem.InvalidCertificate) && !p.Warning {
-			invalidSecrets = append(invalidSecrets, i)
+			invalidSecrets[p.Namespace] = append(invalidSecrets[p.Namespace], i)
 		}
 	}
 	for i, p := range problems {
 		if !p.Warning || p.Reason != string(problem.InvalidCertificate) {
 			continue
 		}
-		suspects := slices.DeleteFunc(slices.Clone(invalidSecrets), func(at int) bool {
+		namespace, _, _ := strings.Cut(cmp.Or(p.Secret, p.Namespace), "/")
+		nearby := slices.Concat(invalidSecrets[namespace], invalidSecrets[claim.IssuedNamespace])
+		slices.Sort(nearby)
+		suspects := slices.DeleteFunc(slices.Compact(nearby), func(at int) bool {
 			return !mayBeAboutSecret(p, problems[at].Namespace+"/"+problems[at].Name)
 		})
 		if len(suspects) == 1 {
