@@ -50,7 +50,7 @@ write_configuration() {
   mkdir /run/cni.d
   cat >/run/cni.d/pods.conf <<EOF
 {
-  "cniVersion": "1.0.0", "name": "pods", "type": "bridge", "isDefaultGateway": true, "mtu": $POD_MTU,
+  "cniVersion": "1.0.0", "name": "pods", "type": "bridge", "isDefaultGateway": true, "hairpinMode": true, "mtu": $POD_MTU,
   "ipam": {"type": "host-local", "dataDir": "/run/pod-addresses", "subnet": "$POD_NETWORK"}
 }
 EOF

@@ -139,9 +139,10 @@ func (s *site) testServing(t *testing.T) {
 	}
 	for pod := range strings.FieldsSeq(s.cluster.Kubectl(t, "get pods --selector app=web -o name")) {
 		for _, url := range []string{"http://" + ingressVIP + "/", serviceURL, clusterIPURL} {
-			// Three requests reach every pod behind headgate, including the one that sends them.
-			got := s.cluster.Kubectl(t, "exec "+pod+" -- busybox wget -q -O- --header Host:web.test "+strings.Repeat(url+" ", 3))
-			if strings.Count(got, "node") != 3 {
+			// So many requests almost surely reach every pod, including the one that sends them.
+			const requests = 20
+			got := s.cluster.Kubectl(t, "exec "+pod+" -- busybox wget -q -T 10 -O- --header Host:web.test "+strings.Repeat(url+" ", requests))
+			if strings.Count(got, "node") != requests {
 				t.Errorf("%s gets %q from %s", pod, got, url)
 			}
 		}
