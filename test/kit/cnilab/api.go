@@ -1,6 +1,7 @@
 package cnilab
 
 import (
+	"errors"
 	"log/slog"
 	"net"
 	"net/http"
@@ -8,6 +9,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"syscall"
 
 	"k8s.io/client-go/tools/clientcmd"
 )
@@ -89,5 +91,20 @@ func (tl *trackingListener) Close() error {
 	for _, conn := range tl.accepted {
 		_ = conn.Close()
 	}
-	return tl.Listener.Close()
+	return errors.Join(stopListening(tl.Listener), tl.Listener.Close())
+}
+
+// stopListening frees the port at once. Close alone does not, while a child that another test has just forked has a copy of the socket.
+func stopListening(listener net.Listener) error {
+	socket, ok := listener.(syscall.Conn)
+	if !ok {
+		return nil
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var shutdownErr error
+	err = raw.Control(func(fd uintptr) { shutdownErr = syscall.Shutdown(int(fd), syscall.SHUT_RD) })
+	return errors.Join(err, shutdownErr)
 }
