@@ -31,6 +31,7 @@ local WATCHED_UNTIL = "watch/"
 local RESPONDED_AT = "responded/"
 local SILENT_SINCE = "silent since/"
 local SILENCE_COUNT = "silences/"
+local UNREPORTED_RETURNS = "unreported/" -- 1 from the start of an ejection until a worker reports its end
 
 -- Consecutive failures are forgotten this long after the first of them.
 local FAILURE_SECONDS = 600
@@ -166,6 +167,7 @@ function _M:eject(peer_key, policy, now)
     local remember_seconds = seconds + policy.max
     local forget_at = ceil(now + remember_seconds)
     dict:safe_set(EJECTION_COUNT .. peer_key, ejection_count, remember_seconds + CLOCK_JUMP_MARGIN, forget_at)
+    dict:safe_set(UNREPORTED_RETURNS .. peer_key, 1, remember_seconds + CLOCK_JUMP_MARGIN)
     dict:delete(FAILURE_COUNT .. peer_key)
     -- If the dict is full, the ejection is not published and applies only in this worker.
     if stored then
@@ -177,6 +179,7 @@ end
 --- A silence does not count as an ejection for the back-off.
 function _M:begin_silence(peer_key)
     self.dict:safe_set(SILENT_SINCE .. peer_key, self.now(), SILENCE_SECONDS + CLOCK_JUMP_MARGIN)
+    self.dict:safe_set(UNREPORTED_RETURNS .. peer_key, 1, SILENCE_SECONDS + CLOCK_JUMP_MARGIN)
     tally(self.dict, SILENCE_COUNT .. peer_key, SILENCE_SECONDS)
 end
 
@@ -214,11 +217,10 @@ function _M:ejected_until(peer_key)
     return nil
 end
 
---- Make sure that only one worker logs the end of an ejection.
+--- Make sure that only one worker logs the end of an ejection. Workers may disagree on its time, because they can end it early.
 -- @treturn boolean true only for the first caller
-function _M:claim_return_report(peer_key, ends_at)
-    local dict_key = ("returned/%s/%d"):format(peer_key, ends_at * 1000)
-    return self.dict:safe_add(dict_key, true, EVENT_SECONDS) == true
+function _M:claim_return_report(peer_key)
+    return not self:ejected_until(peer_key) and self.dict:incr(UNREPORTED_RETURNS .. peer_key, -1) == 0
 end
 
 --- @treturn number the number of recent ejections, including those for silence

@@ -253,7 +253,7 @@ local function end_ejection(self, peer)
         peer.share = LEAST_SHARE
     end
     -- Every worker ends the ejection, but claim_return_report is true only for the first one, which counts and logs it.
-    if registry.ejections:claim_return_report(key_of(self, peer), ended_at) then
+    if registry.ejections:claim_return_report(key_of(self, peer)) then
         self:count_event("returns")
         registry.log("endpoint ", peer.address, " of ", self.id, " is back after its ejection")
     end

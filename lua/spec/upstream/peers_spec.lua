@@ -120,6 +120,21 @@ describe("peers", function()
         assert.equal(5, runtime.ready[2].ejected_until - clock.at)
     end)
 
+    it("return once, even if two workers end the ejection early at different times", function()
+        local worker = new_worker()
+        local runtime = worker:runtime("u", FOUR_PEERS)
+        fail_requests(worker, "b:1")
+        local other = new_worker():runtime("u", FOUR_PEERS)
+        for _, each in ipairs({ runtime, other }) do
+            clock.at = clock.at + 0.01
+            worker.ejections:end_early("u|b:1", clock.at)
+            each:sync_health()
+            assert.equal(4, #unblocked(each))
+        end
+        assert.equal(2, #proxy.logged)
+        assert.matches("is back", proxy.logged[2], 1, true)
+    end)
+
     for _, jump in ipairs({ -7 * 86400, -3600, 3600, 80000 }) do
         it("stay ejected for the same time when the wall clock jumps by " .. jump, function()
             local worker = new_worker()
