@@ -8,11 +8,9 @@ local mt = { __index = _M }
 -- The collector's speed, in percent of the allocation rate. A higher value ends a cycle sooner, but blocks the worker for longer.
 -- During a metrics scrape of 10,000 hostnames, 800 blocked for 20 ms, 400 for 16 ms, and the default of 200 for 10 to 15 ms.
 local STEP_MULTIPLIER = 400
--- LuaJIT's "pause" is the heap size at which the next cycle starts, in percent of the live data. A heap below SMALL_HEAP_KIB may triple.
--- For a large heap, a pause of 160 costs 0.8% of a core at 20,000 requests per second, compared with 0.4% for the default of 200.
-local SMALL_HEAP_PAUSE = 300
-local LARGE_HEAP_PAUSE = 160
-local SMALL_HEAP_KIB = 8192
+-- LuaJIT's "pause" is the heap size at which the next cycle starts, in percent of the live data.
+-- A pause of 160 costs 0.8% of a core at 20,000 requests per second, compared with 0.4% for the default of 200.
+local USUAL_PAUSE = 160
 -- Decoding configuration objects creates more garbage than requests do, and fragments the heap, which never shrinks.
 -- So the collector runs almost continuously while many objects are decoded. That costs 14 microseconds per object.
 local LOADING_PAUSE = 108
@@ -35,12 +33,8 @@ end
 --- Call this once a second.
 function _M:tick()
     local decoded_count = self.count_decoded()
-    local pause = LARGE_HEAP_PAUSE
-    if decoded_count - self.last_decoded_count >= LOADING_THRESHOLD then
-        pause = LOADING_PAUSE
-    elseif self.collect("count") < SMALL_HEAP_KIB then
-        pause = SMALL_HEAP_PAUSE
-    end
+    local is_loading = decoded_count - self.last_decoded_count >= LOADING_THRESHOLD
+    local pause = is_loading and LOADING_PAUSE or USUAL_PAUSE
     self.last_decoded_count = decoded_count
     if self.pause ~= pause then
         self.pause = pause

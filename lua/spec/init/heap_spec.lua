@@ -1,18 +1,15 @@
 local heap = require "headgate.init.heap"
 
 describe("heap", function()
-    local decoded_objects, heap_kib, gc_settings, tuner
+    local decoded_objects, gc_settings, tuner
 
     before_each(function()
         decoded_objects = 0
-        heap_kib = 1000
         gc_settings = {}
         tuner = heap.new({
             built = function() return decoded_objects end,
             collect = function(option, value)
-                if option == "count" then
-                    return heap_kib
-                elseif option == "collect" then
+                if option == "collect" then
                     return 0
                 end
                 gc_settings[option] = value
@@ -23,11 +20,10 @@ describe("heap", function()
     end)
 
     it("lowers the pause while many objects are decoded, and raises it afterwards", function()
-        assert.same({ setstepmul = 400, setpause = 300, calls = 2 }, gc_settings)
+        assert.same({ setstepmul = 400, setpause = 160, calls = 2 }, gc_settings)
         decoded_objects = 600
         tuner:tick()
         assert.equal(108, gc_settings.setpause)
-        heap_kib = 20000 -- a large heap makes no difference while objects are being decoded
         decoded_objects = 1200
         tuner:tick()
         assert.equal(108, gc_settings.setpause)
