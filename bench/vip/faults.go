@@ -55,7 +55,7 @@ func faultKinds() []faultKind {
 		for _, s := range seconds {
 			d := time.Duration(s * float64(time.Second))
 			isPromised := d <= longestPromised || victims[0] != owner[0]
-			kinds = append(kinds, faultKind{fmt.Sprintf("%s_%gs", name, s), d, victims, begin, isPromised})
+			kinds = append(kinds, faultKind{fmt.Sprintf("%s_%dms", name, d.Milliseconds()), d, victims, begin, isPromised})
 		}
 	}
 	add("owner_paused", owner, pauseHost, 0.3, 2.5, 5)
