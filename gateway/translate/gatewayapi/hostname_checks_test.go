@@ -191,20 +191,96 @@ func TestACheckBehindANarrowerListenerIsReported(t *testing.T) {
 	}
 }
 
+const officeAnnotation = "headgate.io/policies: office"
+
+func (s scene) putIngressPath(name, annotations, host, path string) {
+	s.Apply("Ingress a/"+name, fmt.Sprintf(`{metadata: {annotations: {%s}}, spec: {ingressClassName: headgate, rules: [{host: %q,
+		http: {paths: [{path: %s, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}`, annotations, host, path))
+}
+
+// expectWarning also compares the build with one from scratch, because the warning depends on objects of other hosts.
+func (s scene) expectWarning(t *testing.T, after string, want bool) {
+	t.Helper()
+	result := s.Build()
+	if got := protectionOf(result); got != map[bool]string{true: "ProtectionNotInForce"}[want] {
+		t.Errorf("after %s: got %q\n%s", after, got, composetest.Problems(result))
+	}
+	if diff := cmp.Diff(composetest.Problems(s.FromScratch()), composetest.Problems(result)); diff != "" {
+		t.Errorf("after %s, a full build differs:\n%s", after, diff)
+	}
+}
+
 func TestACheckOfAWildcardIngressBehindAnExactHostIsReported(t *testing.T) {
 	s := newScene(t)
-	put := func(name, annotations, host, path string) {
-		s.Apply("Ingress a/"+name, fmt.Sprintf(`{metadata: {annotations: {%s}}, spec: {ingressClassName: headgate, rules: [{host: %q,
-			http: {paths: [{path: %s, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}`, annotations, host, path))
-	}
 	const office = "nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.0/24"
-	put("admin", office, "*.shop.example", "/admin")
-	for _, c := range []struct{ annotations, host, want string }{
-		{"", "a.shop.example", "ProtectionNotInForce"}, {office, "a.shop.example", ""}, {"", "a.b.shop.example", ""},
-	} {
-		put("shop", c.annotations, c.host, "/")
-		if got := protectionOf(s.Build()); got != c.want {
-			t.Errorf("%+v: got %q", c, got)
+	s.putIngressPath("admin", office, "*.shop.example", "/admin")
+	for _, c := range []struct {
+		annotations, host string
+		want              bool
+	}{{"", "a.shop.example", true}, {office, "a.shop.example", false}, {"", "a.b.shop.example", false}} {
+		s.putIngressPath("shop", c.annotations, c.host, "/")
+		s.expectWarning(t, fmt.Sprint(c), c.want)
+	}
+}
+
+// Without a pool, Gateways share the addresses of the hosts with each other and with the Ingresses.
+func newSceneWithoutPool(t *testing.T, listeners string) scene {
+	s := newSceneWithPolicies(t, listeners)
+	s.Options.Addresses.Pools = nil
+	return s
+}
+
+func TestHostsOnDifferentAddressesTakeNoRequestsFromEachOther(t *testing.T) {
+	s := newSceneWithPolicies(t, openListener)
+	s.Spec("HTTPRoute a/admin", toEdge, wildcardName, rulesOf("/admin app +office"))
+	s.Spec("Gateway a/second", "gatewayClassName: us", "listeners: ["+namedListener+"]")
+	s.Spec("HTTPRoute a/shop", "parentRefs: [{name: second}]", rulesOf("/ app"))
+	s.putIngressPath("shop", "", "b.shop.example", "/")
+	s.expectWarning(t, "each Gateway has got an address", false)
+}
+
+func TestACheckBehindAnotherGatewayIsReported(t *testing.T) {
+	for _, adminName := range []string{shopName, "hostnames: []"} {
+		s := newSceneWithoutPool(t, `{name: web, port: 80, protocol: HTTP, hostname: "*.shop.example"}`)
+		s.Spec("HTTPRoute a/admin", toEdge, adminName, rulesOf("/admin app +office"))
+		s.Spec("HTTPRoute a/shop", "parentRefs: [{name: second}]", rulesOf("/ app"))
+		for _, port := range []string{"80", "8080", "80"} {
+			s.Spec("Gateway a/second", "gatewayClassName: us", "listeners: [{name: web, protocol: HTTP, hostname: a.shop.example, port: "+port+"}]")
+			s.expectWarning(t, "a move to port "+port, port == "80")
 		}
 	}
+}
+
+func TestACheckOfARouteBehindAnIngressIsReported(t *testing.T) {
+	s := newSceneWithoutPool(t, openListener)
+	s.Spec("HTTPRoute a/older", toEdge, "hostnames: [b.shop.example]", rulesOf("/ other"))
+	s.Spec("HTTPRoute a/admin", toEdge, wildcardName, rulesOf("/admin app +office"))
+	s.putIngressPath("shop", "", "a.shop.example", "/")
+	s.expectWarning(t, "an open Ingress", true)
+	s.Spec("HTTPRoute a/older", toEdge, shopName, rulesOf("/ other"))
+	s.expectWarning(t, "an older route has taken the hostname", false)
+	s.Put("HTTPRoute a/older", nil)
+	s.expectWarning(t, "the end of that route", true)
+	s.putGateway("{name: web, port: 8080, protocol: HTTP}")
+	s.expectWarning(t, "a move to a port without Ingresses", false)
+	s.putGateway(openListener)
+	s.putIngressPath("shop", officeAnnotation, "a.shop.example", "/")
+	s.expectWarning(t, "the Ingress has got the check", false)
+}
+
+func TestACheckOfAnIngressBehindARouteIsReported(t *testing.T) {
+	s := newSceneWithoutPool(t, openListener)
+	s.putIngressPath("older", "", "b.shop.example", "/")
+	s.Spec("HTTPRoute a/shop", toEdge, shopName, rulesOf("/ app"))
+	s.putIngressPath("admin", officeAnnotation, "*.shop.example", "/admin")
+	s.expectWarning(t, "a newer wildcard Ingress", true)
+	s.putIngressPath("older", "", "a.shop.example", "/")
+	s.expectWarning(t, "an older Ingress has taken the hostname", false)
+	s.Put("Ingress a/older", nil)
+	s.expectWarning(t, "the end of that Ingress", true)
+	s.Put("HTTPRoute a/shop", nil)
+	s.Spec("HTTPRoute a/shop", toEdge, shopName, rulesOf("/ app"))
+	s.expectWarning(t, "the route has become the newer object", false)
+	s.putIngressPath("admin", officeAnnotation, "", "/admin")
+	s.expectWarning(t, "the Ingress has lost its hostname", true)
 }

@@ -393,7 +393,7 @@ func describeGap(name model.HostName, gap protection.Gap) (problem.Reason, strin
 		message += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
 	case gap.Why == protection.ByWholeSegments:
 		reason, message = describeTraefikPrefixGap(name, gap)
-	case gap.Why == protection.ByNarrowerHost || gap.Why == protection.ByNarrowerListener:
+	case gap.Why == protection.ByNarrowerHost || gap.Why == protection.ByHostOfOtherAPI || gap.Why == protection.ByNarrowerListener:
 		reason, message = problem.ProtectionNotInForce, describeGapOfWiderHost(name, gap)
 	case gap.Why == protection.ByLowerTier && gap.Closed:
 		message += " because its spec.hostnames are more specific, and lacks that check; give both routes the same hostnames; " +

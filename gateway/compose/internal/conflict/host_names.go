@@ -143,7 +143,10 @@ func (st *Stage) assignHostName(name model.HostName) {
 	for _, port := range assignment.contestedPorts {
 		c.assignOnPort(port)
 	}
-	assignment.stale = assignment.stale || !slices.Equal(assignment.reservations[name], c.reservations)
+	if !slices.Equal(assignment.reservations[name], c.reservations) {
+		assignment.stale = true
+		st.reassignedNames[name] = struct{}{}
+	}
 	delete(assignment.reservations, name)
 	// Keep an entry, even an empty one, for a hostname with problems. It is then revisited when the listeners change, which clears
 	// problems that no longer apply.

@@ -2,6 +2,7 @@ package conflict
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -18,11 +19,21 @@ type listenerOwner struct {
 	created time.Time
 	gateway snapshot.Key // the Gateway itself, or the parent of the ListenerSet
 	host    model.HostName
-	port    uint16
+	// addresses are those of the sockets, so they include the port.
+	addresses []netip.AddrPort
+}
+
+func (o listenerOwner) equal(other listenerOwner) bool {
+	return o.Object == other.Object && o.field == other.field && o.created.Equal(other.created) && o.gateway == other.gateway &&
+		o.host == other.host && slices.Equal(o.addresses, other.addresses)
+}
+
+func (o listenerOwner) sharesAddressWith(other listenerOwner) bool {
+	return slices.ContainsFunc(o.addresses, func(a netip.AddrPort) bool { return slices.Contains(other.addresses, a) })
 }
 
 func ownerOf(l *placement.Listener) listenerOwner {
-	return listenerOwner{Object: l.Owner, field: l.Field, created: l.Created, gateway: l.Gateway.Key, host: l.Host, port: l.Port}
+	return listenerOwner{Object: l.Owner, field: l.Field, created: l.Created, gateway: l.Gateway.Key, host: l.Host, addresses: l.Addresses}
 }
 
 // UpdateListeners notes which hostnames must be assigned again after a placement.
@@ -37,7 +48,7 @@ func (st *Stage) UpdateListeners(change placement.Change) {
 		}
 		for _, known := range []map[model.ListenerID]listenerOwner{owners, assignment.listenerOwners} {
 			for id := range known {
-				if owners[id] != assignment.listenerOwners[id] {
+				if !owners[id].equal(assignment.listenerOwners[id]) {
 					st.movedListeners[id] = struct{}{}
 				}
 			}
@@ -77,6 +88,15 @@ func (a *hostNameAssignment) hasOneOwner(port *model.Port) bool {
 		}
 	}
 	return true
+}
+
+func (a *hostNameAssignment) sharesPortWithIngresses(id model.ListenerID) bool {
+	host := a.listenerOwners[id].host
+	return slices.ContainsFunc(a.contestedPorts, func(port *model.Port) bool { return port.Shared && port.Listeners.At(host) == id })
+}
+
+func (a *hostNameAssignment) isReservedFor(name model.HostName, id model.ListenerID) bool {
+	return slices.ContainsFunc(a.reservations[name], func(r reservation) bool { return r.listener == id })
 }
 
 // hostsOfAmendedListeners relies on a listener taking part only in the contests for the hostnames that it covers.

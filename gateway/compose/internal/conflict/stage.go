@@ -25,6 +25,7 @@ type Stage struct {
 	gapCheckResults map[model.HostKey]*gapCheckResult
 	guarded         guardedHosts
 	movedListeners  map[model.ListenerID]struct{} // those that this build has added, removed or changed
+	reassignedNames map[model.HostName]struct{}   // those whose reservations this build has changed
 	// hosts is the sorted list of hosts in the previous model.
 	hosts []*model.Host
 }
@@ -44,6 +45,7 @@ func New(
 		gapCheckResults: map[model.HostKey]*gapCheckResult{},
 		guarded:         guardedHosts{},
 		movedListeners:  map[model.ListenerID]struct{}{},
+		reassignedNames: map[model.HostName]struct{}{},
 	}
 }
 

@@ -32,6 +32,8 @@ func (st *Stage) ReportChecksOfWiderHosts(rebuiltHosts []model.HostKey) {
 		}
 		collection.Reset(&st.movedListeners)
 	}
+	reassigned := st.reassignedNames
+	defer collection.Reset(&st.reassignedNames)
 	changedGuards := map[model.HostName]struct{}{}
 	for _, key := range changed {
 		if st.updateGuardedHost(key) {
@@ -42,6 +44,10 @@ func (st *Stage) ReportChecksOfWiderHosts(rebuiltHosts []model.HostKey) {
 		return
 	}
 	affected := st.hostsCoveredBy(changedGuards)
+	maps.Copy(affected, st.hostsCoveredBy(reassigned))
+	for name := range reassigned {
+		affected[sharedHostKey(name)] = struct{}{}
+	}
 	for _, key := range changed {
 		affected[key] = struct{}{}
 	}
@@ -126,6 +132,7 @@ func (st *Stage) gapsFromWiderHosts(key model.HostKey) (gaps []protection.Gap) {
 
 // takesRequestsFrom expects the name of wider to cover that of key, as a wildcard of Gateway API does.
 func (st *Stage) takesRequestsFrom(key, wider model.HostKey) (why protection.HidingReason, takes bool) {
+	assignment := &st.assignment
 	switch {
 	case key == wider || key.Class != wider.Class:
 		return why, false
@@ -133,22 +140,31 @@ func (st *Stage) takesRequestsFrom(key, wider model.HostKey) (why protection.Hid
 		return protection.ByNarrowerHost, wider.Name.Covers(string(key.Name))
 	case key.Listener == wider.Listener:
 		return protection.ByNarrowerHost, true
-	case key.Listener == "" || wider.Listener == "":
-		return why, false
+	case key.Listener == "":
+		// The contest for a hostname compares the hosts that have the same one.
+		winsName := key.Name != wider.Name && len(assignment.reservations[key.Name]) == 0
+		return protection.ByHostOfOtherAPI, winsName && assignment.sharesPortWithIngresses(wider.Listener)
+	case wider.Listener == "":
+		winsName := wider.Name == model.AnyHost || assignment.isReservedFor(key.Name, key.Listener)
+		isNarrower := key.Name != wider.Name && wider.Name.Covers(string(key.Name))
+		return protection.ByHostOfOtherAPI, isNarrower && winsName && assignment.sharesPortWithIngresses(key.Listener)
 	}
-	own, other := st.assignment.listenerOwners[key.Listener], st.assignment.listenerOwners[wider.Listener]
+	own, other := assignment.listenerOwners[key.Listener], assignment.listenerOwners[wider.Listener]
 	isBelow := isWide(other.host) && strings.HasSuffix(string(own.host), strings.TrimPrefix(string(other.host), "*"))
 	isNarrower := isBelow && own.host != other.host
-	return protection.ByNarrowerListener, own.gateway == other.gateway && own.port == other.port && isNarrower
+	return protection.ByNarrowerListener, isNarrower && own.sharesAddressWith(other) && !assignment.isReservedFor(key.Name, wider.Listener)
 }
 
 func describeGapOfWiderHost(name model.HostName, gap protection.Gap) string {
 	protected, served := versions.KeyOfSource(gap.Protected.Source), versions.KeyOfSource(gap.Served.Source)
-	cause, remedy := "its hostname is more specific", "add that hostname to "+protected.String()
+	cause, remedy := "its hostname is more specific", "add that hostname to "+protected.String()+", or "
 	if gap.Why == protection.ByNarrowerListener {
-		cause, remedy = "its listener has a more specific hostname", "serve "+protected.String()+" on that listener and hostname too"
+		cause, remedy = "its listener has a more specific hostname", "serve "+protected.String()+" on that listener and hostname too, or "
+	}
+	if gap.Why == protection.ByHostOfOtherAPI {
+		remedy = ""
 	}
 	return fmt.Sprintf("%s restricts access to %s, but on host %q %s passes those requests to the same Service without that check, "+
-		"because %s; %s, or write the access control into both",
+		"because %s; %swrite the access control into both",
 		protected, problem.Quote(gap.Protected.Match.Path.Value), name, served, cause, remedy)
 }

@@ -94,7 +94,9 @@ const (
 	ByLowerTier
 	// ByNarrowerHost means that the rule is on a wildcard or has no hostname, and another host has a more specific name.
 	ByNarrowerHost
-	// ByNarrowerListener means that the requests go to another listener of the Gateway, which has a more specific hostname.
+	// ByHostOfOtherAPI is ByNarrowerHost between an Ingress and a route, which cannot serve one hostname together.
+	ByHostOfOtherAPI
+	// ByNarrowerListener means that the requests go to another listener on the same address, which has a more specific hostname.
 	ByNarrowerListener
 )
 
