@@ -61,7 +61,7 @@ func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Ki
 		// After any other error, assume that the kind exists. The exception is a 503 for a kind with a RequiredSibling while the main API server
 		// is ready. That server would answer for its own CRDs, so the 503 must come from an aggregated API server that is down.
 		isAggregatedServerDown := kind.RequiredSibling != "" && apierrors.IsServiceUnavailable(err) &&
-			checkReady(ctx, client.Discovery().RESTClient()) == nil
+			checkReadyPatiently(ctx, client.Discovery().RESTClient()) == nil
 		return !isAggregatedServerDown
 	}
 	hasResource := func(resource string) bool {
@@ -92,7 +92,7 @@ func (g *apiGroups) lacks(ctx context.Context, client kubernetes.Interface, grou
 	defer g.mu.Unlock()
 	if time.Since(g.fetchedAt) > maxAge {
 		g.list = &metav1.APIGroupList{}
-		err := checkReady(ctx, client.Discovery().RESTClient())
+		err := checkReadyPatiently(ctx, client.Discovery().RESTClient())
 		if err == nil {
 			err = discover(ctx, client, g.list)
 		}

@@ -130,7 +130,16 @@ func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 }
 
 func checkReady(ctx context.Context, client rest.Interface) error {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	return askReady(ctx, client, pollTimeout)
+}
+
+// checkReadyPatiently is for a caller that must know whether to believe another answer, which a slow server can give too.
+func checkReadyPatiently(ctx context.Context, client rest.Interface) error {
+	return askReady(ctx, client, optionalKindTimeout)
+}
+
+func askReady(ctx context.Context, client rest.Interface, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := client.Get().AbsPath(readyPath).Do(ctx).Error()
 	if apierrors.IsForbidden(err) {

@@ -275,7 +275,7 @@ func statusOf(err error) int {
 
 // serverIsStarting reports whether the API server says that it is not ready. It denies everything until it has loaded the RBAC roles.
 func (s *session) serverIsStarting(ctx context.Context) bool {
-	return statusOf(checkReady(ctx, s.client.Discovery().RESTClient())) >= http.StatusInternalServerError
+	return statusOf(checkReadyPatiently(ctx, s.client.Discovery().RESTClient())) >= http.StatusInternalServerError
 }
 
 func (n *namedWatcher) handlerFor(changed func()) cache.ResourceEventHandler {

@@ -188,7 +188,7 @@ func (o *optionalKind) versionToWatch(ctx context.Context) string {
 		return ""
 	}
 	// A wrong answer would remove routes or their policies, so believe only a server that is ready.
-	if checkReady(ctx, client.Discovery().RESTClient()) != nil {
+	if checkReadyPatiently(ctx, client.Discovery().RESTClient()) != nil {
 		return o.kind.Version // Assume that the kind exists.
 	}
 	return ServedVersion(ctx, client, o.kind) // Ask again, now that the server is known to be ready.

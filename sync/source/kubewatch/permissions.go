@@ -132,7 +132,7 @@ func (s *session) missingPermissions(ctx context.Context, permissions []Permissi
 // certificates along with its routes.
 func (s *session) canReadRequiredKinds(ctx context.Context) bool {
 	missing, err := s.missingPermissions(ctx, s.requiredWatchPermissions())
-	return err == nil && len(missing) == 0 && checkReady(ctx, s.client.Discovery().RESTClient()) == nil
+	return err == nil && len(missing) == 0 && checkReadyPatiently(ctx, s.client.Discovery().RESTClient()) == nil
 }
 
 func (h *healthMonitor) setMissingPermissions(missing []string) {

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"headgate/gateway/snapshot"
 )
 
 // After its third refused connection, an informer pauses for 3.2 to 6.4 s. A session has several, so one of them has just begun its pause.
@@ -118,4 +120,21 @@ echo '{"apiVersion": %q, "kind": "ExecCredential", "status": {"token": "t", "exp
 	if took := stop(); took > time.Second {
 		t.Errorf("Run took %v to end", took)
 	}
+}
+
+func TestASlowServerIsBelievedThatAKindIsMissing(t *testing.T) {
+	t.Parallel()
+	server := newFakeServer(t)
+	server.setIntercept(func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path == readyPath {
+			select {
+			case <-r.Context().Done():
+			case <-time.After(pollTimeout + time.Second):
+			}
+		}
+		return false
+	})
+	server.StartTLS()
+	source, _ := server.runSource(t, Config{Features: []snapshot.Feature{snapshot.EdgePolicies}}, "token: t")
+	within(t, 30*time.Second, "nothing is unread", func() bool { return source.Health().Synced && len(source.Unread()) == 0 })
 }
