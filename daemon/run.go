@@ -40,6 +40,14 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 		opts.Log.Info("this kernel has no IPv6: the proxy listens on IPv4 only")
 	}
 	d, configErr, err := openOrFallBack(ctx, c, opts)
+	// A stop also ends the checks of the start. Their failures then say nothing, and an unchecked configuration must not count as accepted.
+	if ctx.Err() != nil {
+		opts.Log.Info("headgate stopped")
+		if err != nil {
+			return nil //nolint:nilerr // the stop has caused the error
+		}
+		return d.close()
+	}
 	if err != nil {
 		return err
 	}
