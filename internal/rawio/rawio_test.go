@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/test/kit/needs"
 )
 
 func mustWrap(t *testing.T, c syscall.Conn) Conn {
@@ -41,6 +43,9 @@ func TestDatagramsCarryTheirAddresses(t *testing.T) {
 		{bound: "[::]:0", loopback: "::1"},
 	} {
 		ip := netip.MustParseAddr(c.loopback)
+		if ip.Is6() {
+			needs.OrSkip(t, needs.IPv6())
+		}
 		sender, senderPort := listen(t, c.bound)
 		receiver, receiverPort := listen(t, c.bound)
 		if err := sender.SendTo([]byte("beat"), netip.AddrPortFrom(ip, receiverPort)); err != nil {
