@@ -23,7 +23,7 @@ func fullPieces(packages testPackages) []piece {
 			buildStage("testcluster testflannel"),
 			labStage("cluster networks", 2, testJobs("test/system/cni test/system/doctor test/system/nodes")...),
 		}},
-		{name: "hosts", stages: []stage{buildStage("testcluster"), bootStage(except("test/system/boot", bootProofs))}},
+		hostsPiece(),
 		{name: "ansible", stages: []stage{labStage("Ansible", 1, job{pkg: "test/system/ansible"})}},
 		manualPiece(),
 		{name: "dependencies", stages: []stage{{name: "dependencies", parallel: 2, jobs: makeJobs("vulncheck", "programs-lint")}}},
@@ -77,6 +77,16 @@ func vipPiece() piece {
 			slices.Concat(testJobs("test/system/bgp test/system/dsr test/system/rehash"), raced(testJobs(kernelUnitTests)...))...),
 		// These suites use the real heartbeat intervals, so a busier stage would cause spurious failovers.
 		labStage("failover", 2, append(testJobs("test/system/vip test/system/demo"), raced(job{pkg: "test/system/heartbeat"})...)...),
+	}}
+}
+
+func hostsPiece() piece {
+	// On a kernel without bonds, this test runs under qemu, and needs most of a job's time limit.
+	const boot, bondTest = "test/system/boot", "TestAPairOnABondWithAVLAN"
+	bond := only(boot, bondTest)
+	bond.label = "bond"
+	return piece{name: "hosts", stages: []stage{
+		buildStage("testcluster"), bootStage(except(boot, bootProofs+" "+bondTest)), labStage("a bond with a VLAN", 1, bond),
 	}}
 }
 
