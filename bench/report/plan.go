@@ -22,7 +22,7 @@ func plan() []benchmark {
 		{"site", cpu + "-only 'site_haproxy,site_haproxy3,site_nginx,site_traefik?,site_caddy?,site_mixed,site_protected'"},
 		{"vip", vip + "-keepalived=false -repeats 3 -events 'planned_stop|link_down|silent_cut|proxy_dead|proxy_hung'"},
 		{"keepalived", vip + "-repeats 0 -rivals 1 -events 'planned_stop|link_down|proxy_dead'"},
-		{"keepalived_fast", vip + "-repeats 0 -rivals 1 -advert-interval 20ms -events link_down"},
+		{"owner", vip + "-fault-repeats 3 -fault-labs 2 -events '^faults/.*/(power_loss|owner_paused_2500ms)$'"},
 		{"storm", "bin/bench-cpu -scenario failover-storm -pairs 2"},
 		{"tail", "bin/bench-cpu -scenario tail-latency"},
 		{"scrape", "bin/bench-cpu -scenario scrape -pairs 3"},
