@@ -92,7 +92,7 @@ func TestPageListsBenchmarksSkippedByTheTimeLimit(t *testing.T) {
 	}
 	readme := files[readmeFile]
 	keepsTheRest := strings.HasPrefix(readme, "before\n") && strings.HasSuffix(readme, "after\n")
-	if !keepsTheRest || strings.Contains(readme, "outdated") || !strings.Contains(readme, "(docs/performance.md#vip)") {
+	if !keepsTheRest || strings.Contains(readme, "outdated") || !strings.Contains(readme, "(docs/performance.md#tail-latency)") {
 		t.Errorf("the README is\n%s", readme)
 	}
 	_, err = renderPages(all, "no markers")
