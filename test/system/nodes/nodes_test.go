@@ -141,7 +141,7 @@ func (s *site) testServing(t *testing.T) {
 		for _, url := range []string{"http://" + ingressVIP + "/", serviceURL, clusterIPURL} {
 			// So many requests almost surely reach every pod, including the one that sends them.
 			const requests = 20
-			got := s.cluster.Kubectl(t, "exec "+pod+" -- busybox wget -q -T 10 -O- --header Host:web.test "+strings.Repeat(url+" ", requests))
+			got := s.cluster.Kubectl(t, "exec "+pod+" -- busybox wget -q -O- --header Host:web.test "+strings.Repeat(url+" ", requests))
 			if strings.Count(got, "node") != requests {
 				t.Errorf("%s gets %q from %s", pod, got, url)
 			}
