@@ -260,7 +260,7 @@ func (m *machine) buildMessage(now time.Time) *message {
 		// host cannot fully serve some VIPs.
 		Impeded:      len(m.ImpededVIPs) > 0,
 		LoadedConfig: m.loadedConfig,
-		MACAddresses: m.publishedMACAddresses(),
+		MACAddresses: m.publishedMACs,
 	}
 	for _, vip := range m.vipStates {
 		// This host is also down for a VIP if it does not match the group, for example because it reads another cluster.
@@ -299,8 +299,8 @@ func (m *machine) buildEntry(vip *vipState, now time.Time) entry {
 	return e
 }
 
-// publishedMACAddresses returns the addresses by which the members recognize this host's ARP and NDP packets.
-func (m *machine) publishedMACAddresses() []net.HardwareAddr {
+// macAddressesToPublish returns the addresses by which the members recognize this host's ARP and NDP packets.
+func (m *machine) macAddressesToPublish() []net.HardwareAddr {
 	var ofVIPs, otherPorts, addresses []net.HardwareAddr
 	for _, name := range slices.Sorted(maps.Keys(m.links)) {
 		ofVIPs = append(ofVIPs, m.links[name].HardwareAddr)

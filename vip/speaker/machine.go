@@ -2,6 +2,7 @@ package speaker
 
 import (
 	"cmp"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
@@ -41,10 +42,11 @@ type machine struct {
 	recentTransitions    []Transition
 
 	// The fields below track the VIPs' addresses in the kernel.
-	nothingApplied          bool      // this process has not set any addresses yet, so those of the previous process may remain
-	desiredAddressesCache   []Address // the result of desiredAddresses; nil if it is outdated
-	addressesMayHaveChanged bool      // another program may have changed the addresses
-	linksStale              bool      // readLinks must read the interfaces and the BGP sessions again
+	nothingApplied          bool               // this process has not set any addresses yet, so those of the previous process may remain
+	desiredAddressesCache   []Address          // the result of desiredAddresses; nil if it is outdated
+	addressesMayHaveChanged bool               // another program may have changed the addresses
+	linksStale              bool               // readLinks must read the interfaces and the BGP sessions again
+	publishedMACs           []net.HardwareAddr // changes only with the links, but every step needs it
 
 	// The last call of Kernel.Apply, whether or not it succeeded.
 	triedAddresses []Address // nil before the first call
@@ -162,4 +164,5 @@ func (m *machine) readLinks() {
 		}
 		m.links[name] = link
 	}
+	m.publishedMACs = m.macAddressesToPublish()
 }
