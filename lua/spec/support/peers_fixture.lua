@@ -137,6 +137,20 @@ function _M.reader(variables)
     return function(name) return variables[name] end
 end
 
+--- nginx reports the header time of a try without a response as "-".
+function _M.failed_at(address)
+    return _M.reader({
+        upstream_addr = address, upstream_header_time = "-", upstream_response_time = "0.001",
+    })
+end
+
+function _M.response_from(address, seconds)
+    return _M.reader({
+        upstream_addr = address, upstream_header_time = seconds or "0.001",
+        upstream_response_time = seconds or "0.001",
+    })
+end
+
 function _M.unblocked_addresses(runtime)
     local list = {}
     for _, peer in ipairs(runtime.ready) do
