@@ -99,8 +99,8 @@ func (h *host) stop(name string, p *labhost.Process, signal syscall.Signal) {
 		h.lab.violate("%s of %s: %v", name, h.Name, err)
 		return
 	}
-	// A process that has only just started has no handler for the signal yet. systemd counts that end as clean, too.
-	isClean := p.ExitCode() == 0 || p.EndedBy(signal)
+	// A process that has not logged anything yet may have no handler for the signal. systemd counts that end as clean, too.
+	isClean := p.ExitCode() == 0 || p.EndedBy(signal) && p.Log() == ""
 	if signal == syscall.SIGTERM && (!isClean || time.Since(began) > unitStopTimeout) {
 		h.lab.violate("%s of %s has stopped with code %d after %v", name, h.Name, p.ExitCode(), time.Since(began))
 	}
