@@ -237,6 +237,7 @@ func (s *site) testStartBeforeFlannel(t *testing.T) {
 	n.Stop("flannel", syscall.SIGKILL)
 	n.shell(t, "ip link delete flannel.1")
 	n.startHeadgate()
+	t.Cleanup(func() { n.removeHeadgate(t) }) // nginx would outlive a daemon that is killed
 	product.AwaitText(t, "whose routes belong to the CNI", func() string { return n.output("reach", "node1") })
 	if added := n.shell(t, "ip route show proto 171; ip -brief link show type vxlan"); added != "" {
 		t.Errorf("headgate has taken the place of the CNI:\n%s", added)
