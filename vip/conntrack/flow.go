@@ -46,6 +46,7 @@ const (
 	finWait     = 4
 	closeWait   = 5
 	timeWait    = 7
+	synSent2    = 9 // both sides have sent a SYN
 )
 
 // IsOpen reports whether data can still flow in at least one direction. A UDP flow is always open.
@@ -55,6 +56,9 @@ func (f Flow) IsOpen() bool {
 	}
 	return f.State >= Established && f.State <= closeWait // Established, or half-closed (finWait and closeWait)
 }
+
+// IsClosed reports whether a TCP connection has ended in both directions. During the handshake, it is neither open nor closed.
+func (f Flow) IsClosed() bool { return f.State > closeWait && f.State != synSent2 }
 
 // Movable reports whether another host could take over the flow. That is the case if the source NAT uses the service's own address. The
 // backend then replies to that address, so its replies reach whichever host has the address.

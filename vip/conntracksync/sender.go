@@ -137,9 +137,14 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 		}
 	}
 	for key, f := range s.pending {
-		if isDue := !f.due.After(now.Add(lookahead)); isDue {
-			delete(s.pending, key)
+		if isDue := !f.due.After(now.Add(lookahead)); !isDue {
+			continue
+		}
+		delete(s.pending, key)
+		if f.Movable() {
 			s.queueCopy(f.Flow, now)
+		} else {
+			s.queuedRecords = appendRecord(s.queuedRecords, opInUse, f.Flow)
 		}
 	}
 	s.broadcast()
@@ -148,6 +153,8 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 
 func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
 	switch {
+	case change == conntrack.Opened && isMasqueradedTCP(f) && s.forwardsVIP(f.Service.Addr()):
+		s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
 	case s.IsSpread(f.Service.Addr()):
 		s.handleSpreadEvent(change, f, now)
 	case change == conntrack.Opened:
@@ -250,7 +257,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 		s.resendBindings.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
 	}
-	if err := errors.Join(s.sweep(isForwardedHere, isOwned, now), s.sweepSpread(newLinks, now)); err != nil {
+	if err := errors.Join(s.sweep(isForwardedHere, isOwned, now), s.sweepSpread(newLinks, now), s.sendInUse(newLinks)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)
 		// An incomplete snapshot would make the receivers delete live flows. Discard it, and try again at the next sweep.
 		s.queuedRecords = nil

@@ -346,8 +346,7 @@ func (s *sender) purgeIfDue(now time.Time) (secondPassPending bool) {
 
 func (s *sender) purgeClosedFlowsOfOtherHomes() {
 	err := s.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
-		closed := f.State > conntrack.Established && !f.IsOpen()
-		if !closed || !f.Movable() {
+		if !f.IsClosed() || !f.Movable() {
 			return false
 		}
 		return s.IsSpread(f.Service.Addr()) && s.HomeOfPort(f.Source.Port()) != s.Host

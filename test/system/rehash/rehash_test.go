@@ -245,6 +245,47 @@ func TestReusedPortsAtABoundListener(t *testing.T) {
 	}
 }
 
+// Conntrack remembers a forwarded connection for two minutes after its end. That entry must not translate the packets of a newer
+// connection from the same client port, which another host has opened.
+func TestReusedPortsOfAService(t *testing.T) {
+	const firstClientPort = 20000
+	for name, hostSource := range map[string]bool{"pods see the VIP": false, "pods see the host": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := newLab(t, options{hosts: 3, subnets: 1, hostSource: hostSource})
+			l.start(l.edges...)
+			for _, owner := range slices.Repeat(l.edges, 2) {
+				l.routeTo(owner)
+				flows := l.openFlows("tcp", servicePort, 2, firstClientPort)
+				for _, h := range l.edges {
+					l.routeTo(h)
+					l.verifyFlows("opened at "+owner.Name+", through "+h.Name, flows)
+				}
+				l.routeTo(owner)
+				l.askServerToClose(flows)
+			}
+		})
+	}
+}
+
+// A host whose process restarts misses the connections that the other hosts open meanwhile, and then gets their packets.
+func TestReusedPortsOfAServiceDuringARestart(t *testing.T) {
+	t.Parallel()
+	const firstClientPort = 20000
+	l := newLab(t, options{hosts: 2, subnets: 1, hostSource: true})
+	restarting, other := l.edges[0], l.edges[1]
+	l.start(l.edges...)
+	l.routeTo(restarting)
+	l.askServerToClose(l.openFlows("tcp", servicePort, 2, firstClientPort))
+	restarting.kill()
+	l.updateMembership(len(l.edges))
+	l.routeTo(other)
+	flows := l.openFlows("tcp", servicePort, 2, firstClientPort)
+	l.start(restarting)
+	l.routeTo(restarting)
+	l.verifyFlows("after the restart", flows)
+}
+
 // A client that never reads, such as a sender of logs, learns only from a reset that its connection is gone.
 func TestAClosedConnectionIsResetAtABoundListener(t *testing.T) {
 	t.Parallel()
@@ -289,16 +330,21 @@ func TestHandshakesDuringARehash(t *testing.T) {
 	l.verifyFlows("after the handshake", l.readGreetings(flows))
 }
 
-// closeAtServer makes the server close the connections first, so that they stay in TIME_WAIT on the host but not on the client.
-func (l *lab) closeAtServer(h *host, flows []*flow) {
+// askServerToClose makes the server close the connections first, so that the client can reuse its ports at once.
+func (l *lab) askServerToClose(flows []*flow) {
 	for _, f := range flows {
 		_, err := io.WriteString(f, closeCommand)
 		l.must(err)
 		_, err = io.Copy(io.Discard, f)
 		l.must(errors.Join(err, f.Close()))
 	}
-	product.Until(l, "the connections have ended", func() bool {
-		return l.shell(l.client, "ss -Htan") == "" && strings.Count(l.shell(h.Namespace, "ss -Htan state time-wait"), "\n") == len(flows)
+	product.Until(l, "the connections have ended", func() bool { return l.shell(l.client, "ss -Htan") == "" })
+}
+
+func (l *lab) closeAtServer(h *host, flows []*flow) {
+	l.askServerToClose(flows)
+	product.Until(l, "the connections are in TIME_WAIT", func() bool {
+		return strings.Count(l.shell(h.Namespace, "ss -Htan state time-wait"), "\n") == len(flows)
 	})
 }
 
