@@ -252,6 +252,8 @@ func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:
 	}
 }
 
+func (s *services) isRouted(a netip.Addr) bool { return s.appliedState.Load().modes[a].BGP() }
+
 func (s *services) isECMP(a netip.Addr) bool { return s.appliedState.Load().modes[a] == speaker.ByAll }
 
 func (s *services) setPorts(ports [2]uint16) {

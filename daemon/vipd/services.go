@@ -101,6 +101,7 @@ func (p *Process) openServices(ctx context.Context) {
 			Listen: netip.AddrPortFrom(p.members.ownIP(), uint16(port)), Edge: s,
 			Log:        p.log.With("component", "flowsync"),
 			Host:       p.host,
+			IsRouted:   s.isRouted,
 			IsSpread:   s.isECMP,
 			HomeOfPort: p.rehash.ownerOfPort,
 		})

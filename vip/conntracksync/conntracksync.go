@@ -50,6 +50,8 @@ type Config struct {
 	Listen netip.AddrPort
 	Edge   Edge
 	Host   string
+	// IsRouted reports whether a VIP is announced by BGP. If it is nil, no VIP is routed. It must be safe for concurrent use.
+	IsRouted func(netip.Addr) bool
 	// IsSpread reports whether all hosts serve a VIP at once. If it is nil, no VIP is spread. It must be safe for concurrent use.
 	IsSpread func(netip.Addr) bool
 	// HomeOfPort returns the host that allocates a NAT source port of a spread VIP. It must be safe for concurrent use.
@@ -80,6 +82,9 @@ type Replicator struct {
 
 // New returns a Replicator, which does nothing until Run is called.
 func New(c Config) *Replicator {
+	if c.IsRouted == nil {
+		c.IsRouted = func(netip.Addr) bool { return false }
+	}
 	if c.IsSpread == nil {
 		c.IsSpread = func(netip.Addr) bool { return false }
 	}

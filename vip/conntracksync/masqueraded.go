@@ -1,7 +1,6 @@
 package conntracksync
 
 import (
-	"net/netip"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -9,25 +8,22 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// A masqueraded connection has its host's own address as the NAT source. No other host can take it over, so it has no copies, and the
-// other hosts pass its packets on. But a host whose kernel remembers a closed connection from the same client port would translate those
-// packets with that entry. So the hosts tell each other of these connections with opInUse, and delete such entries.
+// A masqueraded connection has its host's own address as the NAT source. No other host can take it over, so it has no copies. On an
+// address of BGP, the other hosts pass its packets on. But a host whose kernel remembers a closed connection from the same client port
+// would translate them with that entry. So the hosts tell each other of these connections with opInUse, and delete such entries.
 
-func isMasqueradedTCP(f conntrack.Flow) bool { return f.Protocol == unix.IPPROTO_TCP && !f.Movable() }
-
-func (s *sender) forwardsVIP(a netip.Addr) bool {
-	_, isForwardedHere := s.Edge.Owner(a)
-	return isForwardedHere || s.IsSpread(a)
+func (s *sender) dependsOnTheRing(f conntrack.Flow) bool {
+	return f.Protocol == unix.IPPROTO_TCP && !f.Movable() && s.IsRouted(f.Service.Addr())
 }
 
 // sendInUse tells new links of the connections that began while their hosts were away.
 func (s *sender) sendInUse(newLinks []*link) error {
-	if len(newLinks) == 0 || !slices.ContainsFunc(s.Edge.Addresses(), s.forwardsVIP) {
+	if len(newLinks) == 0 || !slices.ContainsFunc(s.Edge.Addresses(), s.IsRouted) {
 		return nil
 	}
 	var records []byte
 	err := s.table.List(conntrack.Mark, func(f conntrack.Flow) {
-		if f.IsOpen() && isMasqueradedTCP(f) && s.forwardsVIP(f.Service.Addr()) {
+		if f.IsOpen() && s.dependsOnTheRing(f) {
 			records = appendRecord(records, opInUse, f)
 		}
 	})

@@ -20,10 +20,13 @@ func TestANewLinkLearnsOfOpenMasqueradedConnections(t *testing.T) {
 	open, closed := masqueradedFrom(2), masqueradedFrom(3)
 	l.must(errors.Join(table.Add(flowFrom(1)), table.Add(open), table.Add(closed), table.RecordClose(closed)))
 	l.link.needsSnapshot = true
+	l.expectSweep(0, "P1") // on an address of ARP, no host passes their packets on
+	l.sender.IsRouted = func(netip.Addr) bool { return true }
+	l.link.needsSnapshot = true
 	l.expectSweep(0, "P1", "U2")
 	l.expectSweep(snapshotInterval+sweepInterval, "P1")
 	l.ownsVIP, l.link.needsSnapshot = false, true
-	l.expectSweep(0)
+	l.expectSweep(0, "U2")
 }
 
 func TestAConnectionOfAnotherHostReplacesOnlyAClosedOne(t *testing.T) {

@@ -153,7 +153,7 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 
 func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
 	switch {
-	case change == conntrack.Opened && isMasqueradedTCP(f) && s.forwardsVIP(f.Service.Addr()):
+	case change == conntrack.Opened && s.dependsOnTheRing(f):
 		s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
 	case s.IsSpread(f.Service.Addr()):
 		s.handleSpreadEvent(change, f, now)

@@ -98,9 +98,9 @@ func (p *hostProcess) run(ctx context.Context) {
 	rules := p.installServiceRules()
 	p.otherHosts.Store(new([]drain.Host))
 	p.hostsInRing.Store(new(drain.Shares))
+	isShared := func(a netip.Addr) bool { return slices.Contains(p.Shared, a) }
 	conntrackSync := conntracksync.New(conntracksync.Config{
-		Listen: listen, Edge: p, Host: p.Name, Log: log,
-		IsSpread:   func(a netip.Addr) bool { return slices.Contains(p.Shared, a) },
+		Listen: listen, Edge: p, Host: p.Name, Log: log, IsRouted: isShared, IsSpread: isShared,
 		HomeOfPort: func(port uint16) string { return p.hostsInRing.Load().HostOfPort(port) }, // the host that allocates this source port
 	})
 	// When a host joins or leaves the ring, the source ports are divided again.
