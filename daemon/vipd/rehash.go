@@ -67,13 +67,14 @@ func (r *rehash) refresh() {
 func (r *rehash) expectRehash() {
 	if r.tunnel != nil {
 		r.tunnel.ExpectRehash()
+		r.process.services.flowReplicator.NotifyRehash()
 	}
 	r.refresh()
 }
 
 func (r *rehash) setRingHosts(s drain.Shares) {
 	r.ringHosts.Store(&s)
-	r.process.services.flowReplicator.NotifyPortsReassigned()
+	r.process.services.flowReplicator.NotifyRehash()
 	r.refresh()
 }
 

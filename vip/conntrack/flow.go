@@ -18,6 +18,9 @@ const (
 	// Active is set on flows to virtual IP addresses until their first FIN, and on flows replicated from other hosts. This bit lets a listing
 	// skip closed connections. The kernel keeps those for two minutes, and it can filter a listing by mark, but not by TCP state.
 	Active uint32 = 0x20000000
+	// Retired, together with Mark and without Active, makes the host offer a flow's packets to the other hosts before it translates them.
+	// The bit is not reserved for headgate, and is touched only in the entries of closed connections.
+	Retired uint32 = 0x40000000
 )
 
 // Key identifies a flow by its addresses before NAT, as the client sees them.
@@ -35,6 +38,7 @@ type Flow struct {
 	State           uint8
 	TimeoutSeconds  uint32
 	HasHeadgateMark bool
+	IsRetired       bool
 	// Assured is the kernel's flag of that name. A UDP flow gets it when traffic continues for some time after the first reply.
 	Assured bool
 }
@@ -45,7 +49,8 @@ const (
 	Established = 3
 	finWait     = 4
 	closeWait   = 5
-	timeWait    = 7
+	TimeWait    = 7
+	Reset       = 8 // TCP_CONNTRACK_CLOSE
 	synSent2    = 9 // both sides have sent a SYN
 )
 
@@ -130,7 +135,8 @@ func decodeFlow(m nfnetlink.Message) Flow {
 		case ctaTimeout:
 			f.TimeoutSeconds = uint32(value.Number())
 		case ctaMark:
-			f.HasHeadgateMark = uint32(value.Number())&Mark != 0
+			mark := uint32(value.Number())
+			f.HasHeadgateMark, f.IsRetired = mark&Mark != 0, mark&(Mark|Active|Retired) == Mark|Retired
 		}
 	}
 	return f

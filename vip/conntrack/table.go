@@ -188,7 +188,7 @@ func (t *Table) RecordFIN(f Flow) error {
 }
 
 // RecordClose moves a TCP entry to TIME_WAIT. The entry still translates late packets, and a new SYN replaces it.
-func (t *Table) RecordClose(f Flow) error { return t.setClosingState(f.Key, timeWait) }
+func (t *Table) RecordClose(f Flow) error { return t.setClosingState(f.Key, TimeWait) }
 
 func (t *Table) setClosingState(k Key, state byte) error {
 	const closeInitiated = 0x04 // IP_CT_TCP_FLAG_CLOSE_INIT
@@ -199,6 +199,15 @@ func (t *Table) setClosingState(k Key, state byte) error {
 		nfnetlink.Nested(ctaProtoInfo, tcp),
 		encodeUint32(ctaTimeout, timeoutSeconds),
 		encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active)) // the mask limits the new value 0 to the bit Active
+}
+
+// Retire sets the mark Retired. The entry must be in TimeWait, because only then does a new SYN always replace it.
+func (t *Table) Retire(k Key) error {
+	err := t.request(msgNew, noFlags, k, nil, encodeUint32(ctaMark, Retired), encodeUint32(ctaMarkMask, Retired|Active))
+	if errors.Is(err, unix.ENOENT) {
+		return nil
+	}
+	return err
 }
 
 // DeleteCopy deletes an entry only if it has headgate's mark, as the entries from Put do.

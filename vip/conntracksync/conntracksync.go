@@ -68,12 +68,12 @@ type Replicator struct {
 	tookOver  chan struct{} // this host has become the owner of a VIP
 	connected chan struct{} // a link is up; its host needs all flows
 
-	sentFlows       atomic.Int64  // the open flows of owned VIPs that have been sent
-	refused         atomic.Uint64 // the received flows that this host's kernel has refused
-	overruns        atomic.Uint64 // how often conntrack events were lost
-	resendBindings  atomic.Bool   // all session affinity bindings must be sent again
-	portsReassigned atomic.Bool   // the results of HomeOfPort have changed
-	spreadFlows     spreadRegistry
+	sentFlows      atomic.Int64  // the open flows of owned VIPs that have been sent
+	refused        atomic.Uint64 // the received flows that this host's kernel has refused
+	overruns       atomic.Uint64 // how often conntrack events were lost
+	resendBindings atomic.Bool   // all session affinity bindings must be sent again
+	rehashed       atomic.Bool   // a purge is due
+	spreadFlows    spreadRegistry
 
 	mu              sync.Mutex                       // guards the fields below
 	links           map[string]*link                 // outgoing connections, by host name
@@ -99,9 +99,10 @@ func (rep *Replicator) Flush() { wakeup.Send(rep.flush) }
 // NotifyTakeover does not block.
 func (rep *Replicator) NotifyTakeover() { wakeup.Send(rep.tookOver) }
 
-// NotifyPortsReassigned tells the Replicator that the results of Config.HomeOfPort have changed. It does not block.
-func (rep *Replicator) NotifyPortsReassigned() {
-	rep.portsReassigned.Store(true)
+// NotifyRehash tells the Replicator that routers may move connections between the hosts, or that the results of Config.HomeOfPort have
+// changed. It does not block.
+func (rep *Replicator) NotifyRehash() {
+	rep.rehashed.Store(true)
 	wakeup.Send(rep.flush)
 }
 

@@ -129,9 +129,6 @@ func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 	if op == opPut && r.Edge.IsStale(f) {
 		return nil
 	}
-	if op == opInUse {
-		return deleteClosedEntry(r.table, f.Key)
-	}
 	// opCover and opBind change no conntrack entry, so they are handled below for every kind of address.
 	if op != opCover && op != opBind && r.IsSpread(f.Service.Addr()) {
 		return r.applySpreadRecord(r.table, op, f)

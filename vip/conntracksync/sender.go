@@ -47,7 +47,7 @@ type sender struct {
 	inherited     inheritedFlows
 
 	sweepAt, snapshotAt time.Time
-	secondPurgeAt       time.Time // when purgeIfDue (spread.go) deletes closed connections a second time; zero if not scheduled
+	secondPurgeAt       time.Time // when purgeIfDue deletes closed connections a second time; zero if not scheduled
 	// A sweep normally lists only the flows that have seen no FIN. This flag makes the next sweep list half-closed flows too. It is set
 	// when such flows may not have been sent.
 	listHalfClosed bool
@@ -137,14 +137,9 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 		}
 	}
 	for key, f := range s.pending {
-		if isDue := !f.due.After(now.Add(lookahead)); !isDue {
-			continue
-		}
-		delete(s.pending, key)
-		if f.Movable() {
+		if isDue := !f.due.After(now.Add(lookahead)); isDue {
+			delete(s.pending, key)
 			s.queueCopy(f.Flow, now)
-		} else {
-			s.queuedRecords = appendRecord(s.queuedRecords, opInUse, f.Flow)
 		}
 	}
 	s.broadcast()
@@ -153,8 +148,6 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 
 func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
 	switch {
-	case change == conntrack.Opened && s.dependsOnTheRing(f):
-		s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
 	case s.IsSpread(f.Service.Addr()):
 		s.handleSpreadEvent(change, f, now)
 	case change == conntrack.Opened:
@@ -257,7 +250,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 		s.resendBindings.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
 	}
-	if err := errors.Join(s.sweep(isForwardedHere, isOwned, now), s.sweepSpread(newLinks, now), s.sendInUse(newLinks)); err != nil {
+	if err := errors.Join(s.sweep(isForwardedHere, isOwned, now), s.sweepSpread(newLinks, now)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)
 		// An incomplete snapshot would make the receivers delete live flows. Discard it, and try again at the next sweep.
 		s.queuedRecords = nil

@@ -98,8 +98,8 @@ func (l *sweepLab) clearActiveMarks() {
 	}
 }
 
-// expectSweep advances the clock, runs a sweep, and checks the records that it sends. "P1" is a put of flow 1, "D2" a delete of
-// flow 2, and "U3" says that flow 3 is in use.
+// expectSweep advances the clock, runs a sweep, and checks the records that it sends. "P1" is a put of flow 1, and "D2" a delete of
+// flow 2.
 func (l *sweepLab) expectSweep(after time.Duration, want ...string) {
 	l.Helper()
 	l.now = l.now.Add(after)
@@ -107,7 +107,7 @@ func (l *sweepLab) expectSweep(after time.Duration, want ...string) {
 	l.sender.sweepIfDue(l.now)
 	var got []string
 	for record := range slices.Chunk(l.link.queue, recordBytes) {
-		if op, f := parseRecord((*[recordBytes]byte)(record)); op == opPut || op == opDelete || op == opInUse {
+		if op, f := parseRecord((*[recordBytes]byte)(record)); op == opPut || op == opDelete {
 			got = append(got, fmt.Sprintf("%c%d", op, f.Client.Port()))
 		}
 	}

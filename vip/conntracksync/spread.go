@@ -323,35 +323,3 @@ func localRenewalThreshold(f conntrack.Flow) time.Duration {
 	}
 	return time.Minute
 }
-
-// purgeIfDue runs after the source ports have been reassigned. It deletes the closed connections whose source ports now belong to
-// another host, because their entries would mistranslate the replies to new connections on these ports. A second pass after
-// settleDelay catches connections that were still closing. The result says whether that second pass is still to come.
-func (s *sender) purgeIfDue(now time.Time) (secondPassPending bool) {
-	if reassigned := s.portsReassigned.Swap(false); reassigned {
-		s.secondPurgeAt = now.Add(settleDelay)
-		s.purgeClosedFlowsOfOtherHomes()
-		return true
-	}
-	if s.secondPurgeAt.IsZero() {
-		return false
-	}
-	if now.Before(s.secondPurgeAt) {
-		return true
-	}
-	s.secondPurgeAt = time.Time{}
-	s.purgeClosedFlowsOfOtherHomes()
-	return false
-}
-
-func (s *sender) purgeClosedFlowsOfOtherHomes() {
-	err := s.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
-		if !f.IsClosed() || !f.Movable() {
-			return false
-		}
-		return s.IsSpread(f.Service.Addr()) && s.HomeOfPort(f.Source.Port()) != s.Host
-	})
-	if err != nil {
-		s.Log.Warn("closed connections may block the source ports of new ones for two minutes", "err", err)
-	}
-}

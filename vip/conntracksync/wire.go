@@ -26,8 +26,6 @@ const (
 	// that the connection has ended.
 	opFIN    = 'F'
 	opClosed = 'X'
-	// opInUse names an open TCP connection that has no copies.
-	opInUse = 'U'
 	// opBind carries a session affinity entry, which ties a client IP to a backend. The client port is 0.
 	opBind = 'B'
 	// A snapshot lists all flows of some service addresses. It consists of one opCover for each of these addresses, one opPut for each flow,

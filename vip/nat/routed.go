@@ -10,6 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"headgate/vip/conntrack"
 	"headgate/vip/drain"
 )
 
@@ -124,6 +125,8 @@ func (t *table) writeClassification() {
 	addRule := t.resetChain(&nftables.Chain{Name: classificationChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
+	isRetired := compareFlowMark(conntrack.Mark|conntrack.Active|conntrack.Retired, expr.CmpOpEq, conntrack.Mark|conntrack.Retired)
+	addRule(isRetired, setDrainMark(drain.UnknownFlow), returnToCaller)
 	addRule(isServiceFlow(), setDrainMark(localFlow), returnToCaller)
 	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller) // Any other TCP connection stays Unclassified, for the socket lookup.
 	addRule(tracked, setDrainMark(localFlow), returnToCaller)

@@ -15,9 +15,8 @@ import (
 const (
 	// staleFlow needs no bit of its own, because Active otherwise occurs only together with conntrack.Mark.
 	staleFlow = conntrack.Active
-	// offeredFlow is a stale flow of which the other hosts have been offered a packet. Its second bit is not reserved for headgate, and is
-	// touched only in the entries of closed connections.
-	offeredFlow = staleFlow | 0x40000000
+	// offeredFlow is a stale flow of which the other hosts have been offered a packet.
+	offeredFlow = staleFlow | conntrack.Retired
 )
 
 func compareFlowMark(mask uint32, op expr.CmpOp, bits uint32) part {

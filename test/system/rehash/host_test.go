@@ -108,7 +108,7 @@ func (p *hostProcess) run(ctx context.Context) {
 		p.hostsInRing.Store(&ring)
 		position := slices.Index(ring, p.Name)
 		must(rules.SetPorts(ring.Ports(position)))
-		conntrackSync.NotifyPortsReassigned()
+		conntrackSync.NotifyRehash()
 	}
 	tunnel := drain.NewTunnel(drain.TunnelConfig{Host: p.Name, Listen: listen, Log: log, OnRingChange: reassignPorts})
 	tunnel.Set(drain.Plan{Routed: p.Shared, Spread: p.Shared})
@@ -126,6 +126,7 @@ func (p *hostProcess) run(ctx context.Context) {
 		}
 		if command.Unsettle {
 			tunnel.ExpectRehash()
+			conntrackSync.NotifyRehash()
 		}
 		status := hostStatus{Tunnel: tunnel.Status(), Copies: conntrackSync.Status(), Prepared: tunnel.Prepared()}
 		must(json.NewEncoder(os.Stdout).Encode(status))

@@ -245,47 +245,6 @@ func TestReusedPortsAtABoundListener(t *testing.T) {
 	}
 }
 
-// Conntrack remembers a forwarded connection for two minutes after its end. That entry must not translate the packets of a newer
-// connection from the same client port, which another host has opened.
-func TestReusedPortsOfAService(t *testing.T) {
-	const firstClientPort = 20000
-	for name, hostSource := range map[string]bool{"pods see the VIP": false, "pods see the host": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			l := newLab(t, options{hosts: 3, subnets: 1, hostSource: hostSource})
-			l.start(l.edges...)
-			for _, owner := range slices.Repeat(l.edges, 2) {
-				l.routeTo(owner)
-				flows := l.openFlows("tcp", servicePort, 2, firstClientPort)
-				for _, h := range l.edges {
-					l.routeTo(h)
-					l.verifyFlows("opened at "+owner.Name+", through "+h.Name, flows)
-				}
-				l.routeTo(owner)
-				l.askServerToClose(flows)
-			}
-		})
-	}
-}
-
-// A host whose process restarts misses the connections that the other hosts open meanwhile, and then gets their packets.
-func TestReusedPortsOfAServiceDuringARestart(t *testing.T) {
-	t.Parallel()
-	const firstClientPort = 20000
-	l := newLab(t, options{hosts: 2, subnets: 1, hostSource: true})
-	restarting, other := l.edges[0], l.edges[1]
-	l.start(l.edges...)
-	l.routeTo(restarting)
-	l.askServerToClose(l.openFlows("tcp", servicePort, 2, firstClientPort))
-	restarting.kill()
-	l.updateMembership(len(l.edges))
-	l.routeTo(other)
-	flows := l.openFlows("tcp", servicePort, 2, firstClientPort)
-	l.start(restarting)
-	l.routeTo(restarting)
-	l.verifyFlows("after the restart", flows)
-}
-
 // A client that never reads, such as a sender of logs, learns only from a reset that its connection is gone.
 func TestAClosedConnectionIsResetAtABoundListener(t *testing.T) {
 	t.Parallel()
@@ -320,14 +279,20 @@ func TestHandshakesDuringARehash(t *testing.T) {
 		l.closeAtServer(h, l.openFlows("tcp", proxyPort, 2, firstClientPort+2*i))
 	}
 	l.routeTo(l.edges[2])
-	// Keep the handshakes unfinished during the rehash, by dropping the client's ACKs.
-	l.shell(l.client, fmt.Sprintf(
-		"nft 'table inet slow { chain out { type filter hook output priority 0; tcp dport %d tcp flags != syn drop; }; }'", proxyPort))
 	// Connect from all six client ports: three flows over IPv4, and three over IPv6.
-	flows := l.dial("tcp", proxyPort, 3, firstClientPort)
-	l.routeTo(l.edges[2]) // the next hop stays the same, but the hosts are told to expect a rehash
+	flows := l.dialAcrossRehash(proxyPort, 3, firstClientPort, l.edges[2]) // the next hop stays, but the hosts are told to expect a rehash
+	l.verifyFlows("after the handshake", flows)
+}
+
+// dialAcrossRehash keeps the TCP handshakes unfinished until the router leads to nextHop, by dropping the client's ACKs.
+func (l *lab) dialAcrossRehash(port uint16, perFamily, firstClientPort int, nextHop *host) []*flow {
+	l.Helper()
+	l.shell(l.client, fmt.Sprintf(
+		"nft 'table inet slow { chain out { type filter hook output priority 0; tcp dport %d tcp flags != syn drop; }; }'", port))
+	flows := l.dial("tcp", port, perFamily, firstClientPort)
+	l.routeTo(nextHop)
 	l.shell(l.client, "nft delete table inet slow")
-	l.verifyFlows("after the handshake", l.readGreetings(flows))
+	return l.readGreetings(flows)
 }
 
 // askServerToClose makes the server close the connections first, so that the client can reuse its ports at once.
