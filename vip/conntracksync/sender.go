@@ -232,13 +232,16 @@ func (s *sender) sweepIfDue(now time.Time) {
 		return
 	}
 	s.sweepAt = now.Add(sweepInterval)
+	// A new link may be the end of a partition, and the other host's flows may still be on their way here. So its snapshot covers no address,
+	// and deletes nothing. A second snapshot follows.
+	coversAddresses := isSnapshot && len(newLinks) == 0
 	isForwardedHere, isOwned := map[netip.Addr]bool{}, map[netip.Addr]bool{}
 	singleOwnerAddresses := slices.DeleteFunc(s.Edge.Addresses(), s.IsSpread)
 	for _, a := range singleOwnerAddresses {
 		var owner string
 		owner, isForwardedHere[a] = s.Edge.Owner(a)
 		isOwned[a] = owner == s.Host
-		if isForwardedHere[a] && isSnapshot {
+		if isForwardedHere[a] && coversAddresses {
 			onlyAddress := conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}}
 			s.queuedRecords = appendRecord(s.queuedRecords, opCover, onlyAddress)
 		}
@@ -249,6 +252,9 @@ func (s *sender) sweepIfDue(now time.Time) {
 		s.listHalfClosed = true
 		s.resendBindings.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
+	}
+	if len(newLinks) > 0 {
+		s.snapshotAt = now.Add(settleDelay)
 	}
 	if err := errors.Join(s.sweep(isForwardedHere, isOwned, now), s.sweepSpread(newLinks, now)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)

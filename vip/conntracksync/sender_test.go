@@ -149,3 +149,30 @@ func TestAStandbyHostListsNoFlows(t *testing.T) {
 		t.Errorf("the table has yielded %d times, so it has read the flows", yields.Load())
 	}
 }
+
+// After a partition, both hosts connect at once. The snapshot of the host that keeps the VIP may be listed before the flows of the other
+// host have arrived, and be read after that host has given way.
+func TestTheFirstSnapshotOfALinkDeletesNothing(t *testing.T) {
+	winner, loser := newSweepLab(t), newSweepLab(t)
+	input := receiver{Replicator: New(Config{Edge: fixedOwner{}}), senderHost: "owner", table: loser.sender.table}
+	deliver := func() {
+		for record := range slices.Chunk(winner.link.queue, recordBytes) {
+			loser.must(input.applyRecord(parseRecord((*[recordBytes]byte)(record))))
+		}
+	}
+	ofWinner, ofLoser, ended := flowFrom(1), flowFrom(2), flowFrom(3)
+	winner.must(errors.Join(winner.sender.table.Add(ofWinner), input.table.Add(ofLoser), input.table.Add(ended)))
+	winner.link.needsSnapshot = true
+	winner.expectSweep(0, "P1")
+	deliver()
+	if _, found := input.table.Find(ofLoser.Key); !found {
+		t.Error("the flow that began during the partition is deleted")
+	}
+
+	winner.must(winner.sender.table.Add(ofLoser))
+	winner.expectSweep(2*settleDelay, "P1", "P2")
+	deliver()
+	if _, found := input.table.Find(ended.Key); found {
+		t.Error("the second snapshot has left a flow that the owner does not have")
+	}
+}
