@@ -12,6 +12,7 @@ suite=(
   vip/nat .
   vip/firewall .
   vip/drain '^Test(FlowsSurviveAMove|AllExpiresByItself|ANewProcessGoesOn|Available|ErrorMessagesReachTheOldOwner|AFlowFromAPortThatWasUsedBefore|AReusedPortAtABoundListener)$'
+  vip/conntrack .
   vip/conntracksync .
   test/system/rehash '^TestConnectionsSurvive$/^two_subnets|AtABoundListener'
   vip/addr .

@@ -24,14 +24,14 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 		return
 	}
 	defer table.Close()
-	var deleted []conntrack.Key
-	err = table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
+	hangs := func(f conntrack.Flow) bool {
 		isOpenTCP := f.Protocol == unix.IPPROTO_TCP && f.IsOpen()
-		hangs := isOpenTCP && abandoned[f.Backend] && s.forwardsHere(f)
-		if hangs {
-			deleted = append(deleted, f.Key)
-		}
-		return hangs
+		return isOpenTCP && abandoned[f.Backend] && s.forwardsHere(f)
+	}
+	var deleted []conntrack.Key
+	err = table.UpdateFunc(conntrack.Mark, hangs, func(f conntrack.Flow) error {
+		deleted = append(deleted, f.Key)
+		return table.Delete(f.Key)
 	})
 	for _, flow := range deleted {
 		realtime.Yield()

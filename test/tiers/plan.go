@@ -35,7 +35,7 @@ type stage struct {
 
 const (
 	// kernelUnitTests lists the packages whose unit tests need root to change the kernel's network state.
-	kernelUnitTests = `vip/drain vip/conntracksync vip/nat vip/addr vip/arp vip/ndp vip/heartbeat vip/firewall
+	kernelUnitTests = `vip/drain vip/conntrack vip/conntracksync vip/nat vip/addr vip/arp vip/ndp vip/heartbeat vip/firewall
 		sync/backend/hostnet sync/backend/nodeprobe sync/backend/noderoutes test/kit/netns test/kit/viplab`
 	// kitWithServers lists the libraries whose own tests start an API server or a CA.
 	kitWithServers = "test/kit/apiserver test/kit/pebble"

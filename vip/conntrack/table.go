@@ -62,10 +62,14 @@ func (t *Table) List(mark uint32, visit func(Flow)) error {
 	return nil
 }
 
-func (t *Table) DeleteFunc(mark uint32, shouldDelete func(Flow) bool) error {
+// UpdateFunc calls update for each flow that has all bits of mark and that matches. Unlike matches, update may use the Table.
+//
+// Listing a large table takes long enough for a client to reuse its port. So each entry is read and matched again just before its update.
+// An entry that has expired meanwhile is no error.
+func (t *Table) UpdateFunc(mark uint32, matches func(Flow) bool, update func(Flow) error) error {
 	var keys []Key
 	err := t.List(mark, func(f Flow) {
-		if shouldDelete(f) {
+		if matches(f) {
 			keys = append(keys, f.Key)
 		}
 	})
@@ -73,11 +77,24 @@ func (t *Table) DeleteFunc(mark uint32, shouldDelete func(Flow) bool) error {
 		return err
 	}
 	for _, key := range keys {
-		if err := t.Delete(key); err != nil {
+		var current Flow
+		var hasMark bool
+		err := t.request(msgGet, noFlags, key, func(m nfnetlink.Message) {
+			current, hasMark = decodeFlow(m), uint32(m.Attributes.At(ctaMark).Number())&mark == mark
+		})
+		if err == nil && hasMark && matches(current) {
+			err = update(current)
+		}
+		if err != nil && !errors.Is(err, unix.ENOENT) {
 			return err
 		}
 	}
 	return nil
+}
+
+// DeleteFunc may call shouldDelete twice for a flow.
+func (t *Table) DeleteFunc(mark uint32, shouldDelete func(Flow) bool) error {
+	return t.UpdateFunc(mark, shouldDelete, func(f Flow) error { return t.Delete(f.Key) })
 }
 
 func (t *Table) Delete(k Key) error {
@@ -203,11 +220,7 @@ func (t *Table) setClosingState(k Key, state byte) error {
 
 // Retire sets the mark Retired. The entry must be in TimeWait, because only then does a new SYN always replace it.
 func (t *Table) Retire(k Key) error {
-	err := t.request(msgNew, noFlags, k, nil, encodeUint32(ctaMark, Retired), encodeUint32(ctaMarkMask, Retired|Active))
-	if errors.Is(err, unix.ENOENT) {
-		return nil
-	}
-	return err
+	return t.request(msgNew, noFlags, k, nil, encodeUint32(ctaMark, Retired), encodeUint32(ctaMarkMask, Retired|Active))
 }
 
 // DeleteCopy deletes an entry only if it has headgate's mark, as the entries from Put do.

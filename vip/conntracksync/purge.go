@@ -29,37 +29,25 @@ func (s *sender) purgeIfDue(now time.Time) (secondPassPending bool) {
 }
 
 func (s *sender) purge() {
-	var keys []conntrack.Key
-	err := s.table.List(conntrack.Mark, func(f conntrack.Flow) {
-		if s.purgeAction(f) != nil {
-			keys = append(keys, f.Key)
+	err := s.table.UpdateFunc(conntrack.Mark, s.needsPurge, func(f conntrack.Flow) error {
+		if f.State == conntrack.TimeWait && !s.hasSourcePortOfOtherHome(f) {
+			// The entry must keep its NAT source port from other clients, because the pod may still have a socket in TIME_WAIT for it.
+			return s.table.Retire(f.Key)
 		}
+		return s.table.Delete(f.Key)
 	})
-	for i := 0; i < len(keys) && err == nil; i++ {
-		// A new connection from the same client port may have replaced the entry since the listing.
-		if f, found := s.table.Find(keys[i]); found && f.HasHeadgateMark {
-			if act := s.purgeAction(f); act != nil {
-				err = act(s.table, f.Key)
-			}
-		}
-	}
 	if err != nil {
 		s.Log.Warn("closed connections may block the ports of new ones for two minutes", "err", err)
 	}
 }
 
-// purgeAction returns nil for an entry that stays as it is.
-func (s *sender) purgeAction(f conntrack.Flow) func(*conntrack.Table, conntrack.Key) error {
+func (s *sender) needsPurge(f conntrack.Flow) bool {
 	if !f.IsClosed() || !s.IsRouted(f.Service.Addr()) {
-		return nil
+		return false
 	}
-	hasSourcePortOfOtherHome := f.Movable() && s.IsSpread(f.Service.Addr()) && s.HomeOfPort(f.Source.Port()) != s.Host
-	switch {
-	case hasSourcePortOfOtherHome, f.State == conntrack.Reset:
-		return (*conntrack.Table).Delete
-	case f.State == conntrack.TimeWait && !f.IsRetired:
-		// The entry must keep its NAT source port from other clients, because the pod may still have a socket in TIME_WAIT for it.
-		return (*conntrack.Table).Retire
-	}
-	return nil
+	return f.State == conntrack.Reset || (f.State == conntrack.TimeWait && !f.IsRetired) || s.hasSourcePortOfOtherHome(f)
+}
+
+func (s *sender) hasSourcePortOfOtherHome(f conntrack.Flow) bool {
+	return f.Movable() && s.IsSpread(f.Service.Addr()) && s.HomeOfPort(f.Source.Port()) != s.Host
 }

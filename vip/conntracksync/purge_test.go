@@ -61,3 +61,14 @@ func TestARehashDeletesClosedConnectionsOfOtherHomes(t *testing.T) {
 	l.sender.NotifyRehash()
 	l.expectPurge(0, "1 retired", "3")
 }
+
+func TestARehashDeletesConnectionsThatWereReset(t *testing.T) {
+	l := newSweepLab(t)
+	l.sender.IsRouted = func(netip.Addr) bool { return true }
+	l.must(l.sender.table.Add(masqueradedFrom(1)))
+	l.resetAllFlows()
+	l.must(l.sender.table.Add(masqueradedFrom(2)))
+	l.expectPurge(0, "1", "2")
+	l.sender.NotifyRehash()
+	l.expectPurge(0, "2")
+}

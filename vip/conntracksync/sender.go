@@ -47,7 +47,7 @@ type sender struct {
 	inherited     inheritedFlows
 
 	sweepAt, snapshotAt time.Time
-	secondPurgeAt       time.Time // when purgeIfDue deletes closed connections a second time; zero if not scheduled
+	secondPurgeAt       time.Time // when purgeIfDue makes its second pass; zero if not scheduled
 	// A sweep normally lists only the flows that have seen no FIN. This flag makes the next sweep list half-closed flows too. It is set
 	// when such flows may not have been sent.
 	listHalfClosed bool

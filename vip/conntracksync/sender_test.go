@@ -79,22 +79,29 @@ func (l *sweepLab) must(err error) {
 
 // clearActiveMarks removes the bit conntrack.Active from the marks of all flows, as a FIN would. Ordinary sweeps do not list such flows.
 func (l *sweepLab) clearActiveMarks() {
-	// These values come from linux/netfilter/nfnetlink_conntrack.h.
+	const ctaMark = 8
+	l.updateAllFlows(nfnetlink.Attribute(ctaMark, binary.BigEndian.AppendUint32(nil, conntrack.Mark)...))
+}
+
+func (l *sweepLab) resetAllFlows() {
+	const ctaProtoInfo, infoTCP, tcpState = 4, 1, 1
+	l.updateAllFlows(nfnetlink.Nested(ctaProtoInfo, nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, conntrack.Reset))))
+}
+
+// updateAllFlows takes attributes of linux/netfilter/nfnetlink_conntrack.h.
+func (l *sweepLab) updateAllFlows(change nfnetlink.Attributes) {
 	const (
 		msgNew      = unix.NFNL_SUBSYS_CTNETLINK << 8
 		msgGet      = msgNew + 1
 		ctaOriginal = 1
-		ctaMark     = 8
 	)
 	var tuples []nfnetlink.Attributes
 	l.must(l.socket.Do(nfnetlink.Message{Type: msgGet, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
 		tuples = append(tuples, nfnetlink.Nested(ctaOriginal, m.Attributes.At(ctaOriginal)))
 	}))
-	// A "new" message with an existing tuple updates that entry. Leave only conntrack.Mark, the bit that every forwarded flow has.
-	markWithoutActive := nfnetlink.Attribute(ctaMark, binary.BigEndian.AppendUint32(nil, conntrack.Mark)...)
+	// A "new" message with an existing tuple updates that entry.
 	for _, tuple := range tuples {
-		attributes := slices.Concat(tuple, markWithoutActive)
-		l.must(l.socket.Do(nfnetlink.Message{Type: msgNew, Family: unix.AF_INET, Attributes: attributes}, nil))
+		l.must(l.socket.Do(nfnetlink.Message{Type: msgNew, Family: unix.AF_INET, Attributes: slices.Concat(tuple, change)}, nil))
 	}
 }
 
