@@ -6,15 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
-	"regexp"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"headgate/test/kit/httpclient"
+	"headgate/test/kit/moment"
 	"headgate/test/kit/product"
 )
 
@@ -124,7 +121,7 @@ type probeRunner struct {
 }
 
 type probeResult struct {
-	sent timestamp // can leave out the time in which the test machine was overloaded
+	sent moment.Moment // can leave out the time in which the test machine was overloaded
 	err  error
 }
 
@@ -138,7 +135,7 @@ func (s *site) startProbes(t *testing.T) *probeRunner {
 			transport := s.transportFor(probe)
 			defer transport.CloseIdleConnections()
 			for ctx.Err() == nil {
-				sent := newTimestamp()
+				sent := moment.Now()
 				err := probe.send(ctx, transport)
 				if ctx.Err() == nil { // a request that was cancelled by stop is not a failure
 					r.record(i, probeResult{sent: sent, err: err})
@@ -197,7 +194,7 @@ func (r *probeRunner) stop() {
 const handoverLimit = 15 * time.Second
 
 // stopAndCheck waits until all clients are served, stops them, and checks that no request failed later than handoverLimit after the fault.
-func (r *probeRunner) stopAndCheck(t *testing.T, faultTime timestamp) {
+func (r *probeRunner) stopAndCheck(t *testing.T, faultTime moment.Moment) {
 	t.Helper()
 	// With BGP, the router may send each new connection to either host, so a single success could be luck.
 	r.awaitStreaks(t, 8)
@@ -206,7 +203,7 @@ func (r *probeRunner) stopAndCheck(t *testing.T, faultTime timestamp) {
 		if errors.Is(failure.err, errBannedClientServed) {
 			t.Fatal(failure.err)
 		}
-		if late := failure.sent.since(faultTime); late > handoverLimit {
+		if late := failure.sent.Since(faultTime); late > handoverLimit {
 			t.Fatalf("a request failed %s after the fault, not counting waits for a CPU: %v", late.Round(time.Millisecond), failure.err)
 		}
 	}
@@ -216,29 +213,5 @@ func (r *probeRunner) stopAndCheck(t *testing.T, faultTime timestamp) {
 	}
 	last := r.failures[len(r.failures)-1]
 	t.Logf("%d of %d requests failed, the last one %s after the fault: %v",
-		len(r.failures), r.requests, last.sent.wall.Sub(faultTime.wall).Round(100*time.Millisecond), last.err)
-}
-
-// timestamp is a point in time, together with the total time that this machine's processes had spent waiting for a CPU by then.
-type timestamp struct {
-	wall    time.Time
-	cpuWait time.Duration
-}
-
-var cpuPressure = regexp.MustCompile(`^some .* total=(\d+)`)
-
-func newTimestamp() timestamp {
-	ts := timestamp{wall: time.Now()}
-	text, _ := os.ReadFile("/proc/pressure/cpu") // if the kernel lacks this file, cpuWait stays 0
-	if match := cpuPressure.FindStringSubmatch(strings.TrimSpace(string(text))); match != nil {
-		microseconds, _ := strconv.ParseInt(match[1], 10, 64) // the pattern admits only digits
-		ts.cpuWait = time.Duration(microseconds) * time.Microsecond
-	}
-	return ts
-}
-
-// since returns the time since an earlier timestamp, minus the time in which processes waited for a CPU.
-// A time limit is therefore exact on an idle machine, but does not fail the test on an overloaded machine.
-func (ts timestamp) since(earlier timestamp) time.Duration {
-	return ts.wall.Sub(earlier.wall) - (ts.cpuWait - earlier.cpuWait)
+		len(r.failures), r.requests, last.sent.Wall.Sub(faultTime.Wall).Round(100*time.Millisecond), last.err)
 }

@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/api/admin"
+	"headgate/test/kit/moment"
 	"headgate/test/kit/product"
 )
 
@@ -139,7 +140,7 @@ func (s *site) awaitAddressesAt(t *testing.T, hosts ...*host) {
 	awaitNextHops(t, s.router, routedBalancerAddress, hosts...)
 }
 
-func (s *site) expectHandover(t *testing.T, clients *probeRunner, faultTime timestamp, statusWords ...string) {
+func (s *site) expectHandover(t *testing.T, clients *probeRunner, faultTime moment.Moment, statusWords ...string) {
 	t.Helper()
 	s.first.awaitFailingStatus(t, statusWords...)
 	s.awaitAddressesAt(t, s.second)
@@ -164,7 +165,7 @@ func (s *site) testRevokedToken(t *testing.T) {
 		return nil
 	})
 	s.apiRelay.closeConnectionsFrom(s.first) // otherwise open watches would keep working for some minutes
-	faultTime := newTimestamp()
+	faultTime := moment.Now()
 	s.movePod(t)
 	s.expectHandover(t, clients, faultTime, "the source cannot be read")
 }
@@ -173,7 +174,7 @@ func (s *site) testRevokedToken(t *testing.T) {
 // old address, so it must not take the VIP back despite its higher priority.
 func (s *site) testRebootWhileStale(t *testing.T) {
 	clients := s.startProbes(t)
-	faultTime := newTimestamp()
+	faultTime := moment.Now()
 	s.first.reboot(t, s.lab)
 	// The first host must still have its ACME certificate, and must agree with the second host about everything else that they compare.
 	s.first.awaitOutput(t, "headgate certificates", "ACME, valid")
@@ -211,7 +212,7 @@ func (s *site) testConfigTypoAndMissingLog(t *testing.T) {
 	s.first.write(t, configFile, settings+"acessLog: {}\n")
 	s.first.mustRun(t, "rm "+customAccessLog)
 	s.first.awaitFailingStatus(t, "acessLog")
-	faultTime := newTimestamp()
+	faultTime := moment.Now()
 	s.first.reboot(t, s.lab)
 	s.first.awaitFailingStatus(t, "acessLog")
 	s.awaitAddressesAt(t, s.first, s.second)
@@ -232,7 +233,7 @@ func (s *site) testFullDisk(t *testing.T) {
 	clients := s.startProbes(t)
 	product.Must(t, resize("size=64m"))
 	s.first.mustFail(t, "cat /dev/zero > "+stateFolder+"/filler") // fails when the disk is full
-	faultTime := newTimestamp()
+	faultTime := moment.Now()
 	s.expectHandover(t, clients, faultTime, "disk")
 
 	s.first.mustRun(t, "rm "+stateFolder+"/filler")
@@ -250,7 +251,7 @@ func (s *site) testBlockedAPIServer(t *testing.T) {
 		chain requests { type filter hook input priority 0; ip saddr $1 tcp dport $2 drop; }
 		chain responses { type filter hook output priority 0; ip daddr $1 tcp sport $2 drop; }
 	}"`, s.first.address, port))
-	faultTime := newTimestamp()
+	faultTime := moment.Now()
 	s.movePod(t)
 	s.expectHandover(t, clients, faultTime, "the source cannot be read")
 	product.Must(t, shell(t.Context(), "", "nft delete table ip block"))
@@ -266,7 +267,7 @@ func (s *site) testReplacementWithMissingFiles(t *testing.T) {
 	s.grantAccess(t, s.first)
 	clients := s.startProbes(t)
 	s.first.mustRun(t, startUnits)
-	faultTime := newTimestamp()
+	faultTime := moment.Now()
 	s.first.awaitFailingStatus(t, "plugin greeter.lua", "nginx file server/site.conf", "country database")
 	s.first.mustFail(t, "headgate status --wait=1s")
 	s.second.awaitStatus(t, func(status admin.Status) error {
@@ -283,7 +284,7 @@ func (s *site) testReplacementWithMissingFiles(t *testing.T) {
 func (s *site) testRestoreFromOtherHost(t *testing.T) {
 	const archive = "/root/backup.tar.gz"
 	clients := s.startProbes(t)
-	faultTime := newTimestamp()
+	faultTime := moment.Now()
 	s.second.mustRun(t, "headgate backup --out "+archive)
 	s.first.write(t, archive, s.second.read(t, archive))
 	s.first.mustRun(t, "systemctl stop headgate headgate-vip && headgate restore --force "+archive+" && "+startUnits)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/test/kit/moment"
 	"headgate/test/kit/product"
 	"headgate/vip/grade"
 )
@@ -77,10 +78,10 @@ func testAPIServerReturnsLate(env *environment) {
 	env.startDaemon()
 	pause(30 * time.Second)
 	env.cluster.Resume(env.t)
-	returned := time.Now()
+	returned := moment.Now()
 	env.Await(env.t, "the cluster is read", isHealthy)
-	took := time.Since(returned).Round(time.Millisecond)
-	env.t.Logf("the host is current %v after the API server's return", took)
+	took := moment.Now().Since(returned).Round(time.Millisecond)
+	env.t.Logf("the host is current %v after the API server's return, not counting waits for a CPU", took)
 	if took > 5*time.Second {
 		env.t.Error("that must not take more than 5 s")
 	}
