@@ -19,7 +19,7 @@ const (
 	// skip closed connections. The kernel keeps those for two minutes, and it can filter a listing by mark, but not by TCP state.
 	Active uint32 = 0x20000000
 	// Retired, together with Mark and without Active, makes the host offer a flow's packets to the other hosts before it translates them.
-	// The bit is not reserved for headgate, and is touched only in the entries of closed connections.
+	// The bit is touched only in the entries of closed connections.
 	Retired uint32 = 0x40000000
 )
 

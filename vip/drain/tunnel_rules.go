@@ -26,6 +26,7 @@ const (
 	// A "copy" arrives with copiedHops+n. It continues a search after a host has accepted the packet without being sure that it is its own.
 	// That happens because two states of a socket look the same to nftables. If the socket is in its handshake, the packet is the host's own.
 	// If the socket is in TIME_WAIT, the packet may belong to a newer connection on another host.
+	// A host also starts a copy for a RetiredFlow. Unlike a search, a copy that nobody accepts causes no reset.
 	copiedHops = 96
 	// directHops marks a packet that is sent straight to the host where its flow was found.
 	directHops = 128
@@ -50,6 +51,11 @@ const (
 	UnknownFlow = Foreign
 	// PossibleReply marks a packet of an unknown flow that may be a pod's reply.
 	PossibleReply = Exempt
+	// RetiredFlow is an UnknownFlow that matches a closed connection of this host. That connection gets the packet if no host has a newer one,
+	// because it may still be retransmitting.
+	RetiredFlow = UnknownFlow | retiredBit
+	// retiredBit is set only between stages 2 and 3.
+	retiredBit uint32 = 0x40000000
 )
 
 // Searches are rate-limited, per second and in a burst, because the ring would multiply a flood by the number of hosts.
@@ -76,6 +82,7 @@ const (
 	localFlowChain    = "known"
 	unsureSocketChain = "remembered"
 	unknownFlowChain  = "unknown"
+	retiredFlowChain  = "retired"
 	podReplyChain     = "stray"
 	newUDPFlowChain   = "datagram"
 	othersSearchChain = "passing"
@@ -268,14 +275,29 @@ func (r ringRules) writeUnknownFlowChains() {
 	add(markIs(Unclassified), r.recordFlow(localUDPFlowsSet, udpIdleTimeout))
 	add(setMark(0), accept())
 
+	r.writeRetiredFlowChain()
+
 	// If a packet was sent here directly, the sender's record is outdated, so search.
 	add = r.addRegularChain(unknownFlowChain)
+	add(markBitsAre(Unclassified|retiredBit, RetiredFlow), verdict(expr.VerdictJump, retiredFlowChain))
 	add(r.isSearchOrCopy(), goTo(othersSearchChain))
 	add(r.fromTunnelWithHops(directHops, directHops), goTo(startSearchChain))
 	add(markIs(PossibleReply), goTo(podReplyChain))
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
 	add(protocol(unix.IPPROTO_UDP), goTo(newUDPFlowChain))
 	add(goTo(startSearchChain))
+}
+
+// If another host's search failed, that host would reset the retired connection. So this host replaces the search with a copy that goes
+// around the whole ring, and accepts the packet if it comes back. No host replaces a copy, so two retired entries cause no loop.
+//
+// The notice of a newer connection then comes here. Later searches pass, so that the host that has started them gets a notice too.
+func (r ringRules) writeRetiredFlowChain() {
+	add := r.addRegularChain(retiredFlowChain)
+	add(replaceMarkBits(retiredBit, 0))
+	add(protocol(unix.IPPROTO_TCP), r.fromTunnelWithHops(copiedHops, copiedHops), setMark(0), accept())
+	add(protocol(unix.IPPROTO_TCP), r.fromTunnelWithHops(searchHops+1, searchHops+MaxTunnelHosts), r.loadFlow(), notInSet(remoteFlowsSet),
+		setMark(0), r.send(copiedHops+len(r.ring)-1, r.hostAhead(1)), drop())
 }
 
 // What these chains send depends on how many steps the search has left, so they have one rule for each possible hop limit. r.send changes
@@ -444,13 +466,17 @@ func toLocal() []expr.Any {
 
 // markIs matches if the two classification bits of the packet mark equal bits. Unclassified has both bits set, so it also serves as their
 // mask.
-func markIs(bits uint32) []expr.Any {
-	return append(maskedMark(Unclassified, 0), compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bits)...))
+func markIs(bits uint32) []expr.Any { return markBitsAre(Unclassified, bits) }
+
+func markBitsAre(mask, bits uint32) []expr.Any {
+	return append(maskedMark(mask, 0), compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bits)...))
 }
 
 // setMark sets the two classification bits of the packet mark to bits, and leaves the other bits unchanged.
-func setMark(bits uint32) []expr.Any {
-	return append(maskedMark(^Unclassified, bits), &expr.Meta{Key: expr.MetaKeyMARK, Register: regValue, SourceRegister: true})
+func setMark(bits uint32) []expr.Any { return replaceMarkBits(Unclassified, bits) }
+
+func replaceMarkBits(mask, bits uint32) []expr.Any {
+	return append(maskedMark(^mask, bits), &expr.Meta{Key: expr.MetaKeyMARK, Register: regValue, SourceRegister: true})
 }
 
 func count(name string) []expr.Any {

@@ -126,7 +126,7 @@ func (t *table) writeClassification() {
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
 	isRetired := compareFlowMark(conntrack.Mark|conntrack.Active|conntrack.Retired, expr.CmpOpEq, conntrack.Mark|conntrack.Retired)
-	addRule(isRetired, setDrainMark(drain.UnknownFlow), returnToCaller)
+	addRule(isRetired, setDrainMark(drain.RetiredFlow), returnToCaller)
 	addRule(isServiceFlow(), setDrainMark(localFlow), returnToCaller)
 	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller) // Any other TCP connection stays Unclassified, for the socket lookup.
 	addRule(tracked, setDrainMark(localFlow), returnToCaller)

@@ -186,9 +186,9 @@ func (t *table) writeMarks() {
 // markBits are the two bits of the packet mark that vip/drain uses.
 const markBits = drain.Exempt | drain.Foreign
 
-// setDrainMark sets the two bits of the packet mark that vip/drain reads, and keeps all other bits.
+// setDrainMark sets the bits of the packet mark that vip/drain reads, and keeps all other bits.
 func setDrainMark(bits uint32) part {
-	computeMark := masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^markBits), nativeEndian(bits))
+	computeMark := masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^(markBits | bits)), nativeEndian(bits))
 	storeMark := &expr.Meta{Key: expr.MetaKeyMARK, Register: regFirst, SourceRegister: true}
 	return append(computeMark, storeMark)
 }
