@@ -326,11 +326,7 @@ func TestBrokenConfKeepsLastGood(t *testing.T) {
 // If the workers never report the expected generation, Apply must time out and roll back.
 func TestReloadWithWrongGenerationIsRolledBack(t *testing.T) {
 	env := newNginxTestEnv(t)
-	cfg := env.proxyConfig()
-	cfg.ReloadTimeout = 5 * time.Second // long enough for the good start; the bad reload waits this long
-	proxy := New(cfg)
-	env.runInBackground(proxy)
-	env.apply(proxy, env.conf("good", "", ""))
+	proxy := env.runningProxy(5 * time.Second)
 	// The workers will report the generation "other", while Apply waits for the generation "expected".
 	c := env.conf("other", "", "")
 	c.Generation = "expected"
@@ -339,7 +335,7 @@ func TestReloadWithWrongGenerationIsRolledBack(t *testing.T) {
 	if !errors.As(err, &failed) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("error %v", err)
 	}
-	env.eventually("the last good generation", env.serves("good"))
+	env.eventually("the last good generation", env.serves("first"))
 }
 
 // If the very first configuration fails, there is nothing to roll back to. Apply must remove that nginx.conf, and accept the next one.
