@@ -13,7 +13,7 @@ export PATH := $(PATH):/usr/local/go/bin
 export GOTOOLCHAIN := auto
 
 # Every Go command starts with this, so that all targets share one build cache.
-GO_ENV := $(CURDIR)/scripts/go-env.sh
+GO_ENV := "$(CURDIR)/scripts/go-env.sh"
 TOOL := $(GO_ENV) go tool -modfile=tools/go.mod
 
 # Property tests get the seed of all other random tests (test/kit/seed). To rapid, 0 means a fresh one.
@@ -213,7 +213,7 @@ test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or
 
 test-traefik: testcluster ## compare conversions with the real Traefik, and move Helm charts off it (root; needs traefik and helm, or micromamba)
 	@export PATH="$$PATH:$(CURDIR)/bin/traefik/bin"; { command -v traefik && command -v helm; } >/dev/null || \
-		micromamba create -y -p $(CURDIR)/bin/traefik -c conda-forge traefik kubernetes-helm || \
+		micromamba create -y -p "$(CURDIR)/bin/traefik" -c conda-forge traefik kubernetes-helm || \
 		{ echo "put traefik and helm on the PATH, or install micromamba, which fetches them" >&2; exit 1; }
 	PATH="$$PATH:$(CURDIR)/bin/traefik/bin" $(GO_ENV) go test -count=1 -tags traefik ./test/integration/migration -run TheRealTraefik
 

@@ -17,8 +17,20 @@ readonly staged=$scratch/$release_name
 say() { printf 'release: %s\n' "$*"; }
 die() { say "$*" >&2; exit 2; }
 
+check_clone() {
+  local changes committed newest_ancestor
+  changes=$(git status --porcelain)
+  [ -z "$changes" ] || die "this checkout has uncommitted files, so nobody could reproduce the release: commit or stash them"
+  # A rebase gives many commits the same second, and then their hashes decide which version is higher.
+  committed=$(packaging/version.sh --time)
+  newest_ancestor=$(git log --no-show-signature --skip=1 --format=%ct | sort -n | tail -n 1)
+  [[ $PACKAGE_VERSION != *"+$committed."* ]] || ((committed > ${newest_ancestor:-0})) ||
+    die "this commit is not newer than all earlier ones, so its packages may be no upgrade: add one with 'git commit --allow-empty'"
+}
+
 check_inputs() {
   local name
+  [ ! -e .git ] || check_clone
   [[ $PACKAGE_VERSION =~ ^([0-9]+\.[0-9]+)\.[0-9]+[0-9A-Za-z.+~]*$ ]] ||
     die "PACKAGE_VERSION=$PACKAGE_VERSION is not a version: write one such as 1.2.3"
   grep -qxF "## ${BASH_REMATCH[1]}" CHANGELOG.md || die "CHANGELOG.md has no section '## ${BASH_REMATCH[1]}': write it first"
@@ -28,9 +40,6 @@ check_inputs() {
   for name in $ARCHES; do
     [[ $name =~ ^(amd64|arm64)$ ]] || die "ARCHES contains $name: write amd64, arm64 or both"
   done
-  if [ -e .git ] && [ -n "$(git status --porcelain)" ]; then
-    die "this checkout has uncommitted files, so nobody could reproduce the release: commit or stash them"
-  fi
 }
 
 # packaging/build.sh also leaves the Linux binaries, the schemas and the licences in build/package.

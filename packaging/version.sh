@@ -11,9 +11,12 @@ cd "$(dirname "$0")/.."
 { read -r release && read -r seconds commit; } <cmd/headgate/cli/release.txt
 changed=
 
-if [ -e .git ] && stamp=$(git log -1 --no-show-signature --format='%ct %H' 2>/dev/null); then
+if [ -e .git ] && stamp=$(git log -1 --no-show-signature --format='%ct %H'); then
   read -r seconds commit <<<"$stamp"
-  [ -z "$(git status --porcelain --untracked-files=no)" ] || changed=.dirty
+  [ -z "$(git status --porcelain)" ] || changed=.dirty
+elif [ -e .git ] && ! [[ $seconds =~ ^[0-9]+$ ]]; then
+  echo "version: git cannot read this clone, so its commit is unknown; correct the error above" >&2
+  exit 1
 fi
 [[ $seconds =~ ^[0-9]+$ ]] || seconds=0
 

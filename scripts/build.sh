@@ -22,5 +22,6 @@ report_progress() {
   done
 }
 
-link_flags="-s -w -X headgate/cmd/headgate/cli.version=$(packaging/version.sh)"
+# Unlike a package, the binary can do without the commit. It then reports the release alone.
+link_flags="-s -w -X headgate/cmd/headgate/cli.version=$(packaging/version.sh || true)"
 scripts/go-env.sh go build -v -ldflags "$link_flags" -o bin/headgate ./cmd/headgate 2>&1 | report_progress

@@ -1,0 +1,43 @@
+package builds
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestMakeWorksInAPathWithASpace(t *testing.T) {
+	out := shell(t, t.TempDir(), `git clone -q --depth 1 "$1" 'my src'; cd 'my src'; make test-package PACKAGE=internal/sorted`,
+		repositoryURL(t))
+	if !strings.Contains(out, "--- PASS") {
+		t.Errorf("no test has run:\n%s", out)
+	}
+}
+
+func TestAnUntrackedFileShowsInTheVersion(t *testing.T) {
+	got := shell(t, t.TempDir(), `git clone -q --depth 1 "$1" .; touch cmd/headgate/extra.go; packaging/version.sh`, repositoryURL(t))
+	if !strings.HasSuffix(got, ".dirty") {
+		t.Errorf("the version is %s", got)
+	}
+}
+
+// The architecture "none" ends a script early if it wrongly accepts the checkout.
+func TestAVersionThatWouldBeNoUpgradeIsRefused(t *testing.T) {
+	const (
+		// Git also refuses a clone of another user, but only root could set that up.
+		unreadable = `git config core.repositoryformatversion 99; `
+		sameSecond = `GIT_COMMITTER_DATE="@$(packaging/version.sh --time) +0000" \
+			git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m rebased; `
+	)
+	for name, c := range map[string]struct{ script, want string }{
+		"package of an unreadable clone":   {unreadable + "! packaging/build.sh", "git cannot read"},
+		"release of an unreadable clone":   {unreadable + "! packaging/release.sh", "git cannot read"},
+		"release as old as an earlier one": {sameSecond + "! packaging/release.sh", "is not newer than"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			out := shell(t, t.TempDir(), `git clone -q --depth 1 "$1" .; export ARCHES=none; `+c.script+" 2>&1", repositoryURL(t))
+			if !strings.Contains(out, c.want) {
+				t.Errorf("the output lacks %q:\n%s", c.want, out)
+			}
+		})
+	}
+}
