@@ -6,7 +6,7 @@ import (
 )
 
 func TestMakeWorksInAPathWithASpace(t *testing.T) {
-	out := shell(t, t.TempDir(), `git clone -q --depth 1 "$1" 'my src'; cd 'my src'; make test-package PACKAGE=internal/sorted`,
+	out := shell(t, t.TempDir(), `git clone -q --depth 1 "$1" 'my src'; cd 'my src'; make test-package PACKAGE=internal/sorted TESTS=.`,
 		repositoryURL(t))
 	if !strings.Contains(out, "--- PASS") {
 		t.Errorf("no test has run:\n%s", out)
