@@ -23,6 +23,8 @@ type Process struct {
 	ended    chan struct{} // closed when the process has exited
 	// children are the PIDs of the child processes at the time of the last Signal. Wait uses them to wait for the children, too.
 	children []int
+	// leftChildren means that the process group has outlived the process. It is valid once ended is closed.
+	leftChildren bool
 }
 
 // Run starts a program in the host's network namespace. Its output is appended to the file <name>.log in h.LogDir.
@@ -53,13 +55,19 @@ func (h *Host) Run(t testing.TB, name string, argv ...string) *Process {
 	}
 	go func() {
 		_ = p.cmd.Wait()
+		p.leftChildren = syscall.Kill(-p.PID(), 0) == nil
 		close(p.ended)
 	}()
-	t.Cleanup(func() {
-		_ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL)
-		<-p.ended
-	})
+	t.Cleanup(p.killGroup)
 	return p
+}
+
+// In a long test, any program of the machine may get the PID of an ended process. The kernel reuses it only once the group is empty.
+func (p *Process) killGroup() {
+	if p.Running() || (p.leftChildren && Ended(p.PID())) {
+		_ = syscall.Kill(-p.PID(), syscall.SIGKILL)
+	}
+	<-p.ended
 }
 
 func (p *Process) Running() bool {
