@@ -17,9 +17,10 @@ type Moment struct {
 
 var cpuPressure = regexp.MustCompile(`^some .* total=(\d+)`)
 
+// Now counts no waits on a kernel without pressure stall information.
 func Now() Moment {
 	m := Moment{Wall: time.Now()}
-	text, _ := os.ReadFile("/proc/pressure/cpu") // if the kernel lacks this file, cpuWait stays 0
+	text, _ := os.ReadFile("/proc/pressure/cpu")
 	if match := cpuPressure.FindStringSubmatch(string(text)); match != nil {
 		microseconds, _ := strconv.ParseInt(match[1], 10, 64) // the pattern admits only digits
 		m.cpuWait = time.Duration(microseconds) * time.Microsecond
