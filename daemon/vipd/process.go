@@ -203,6 +203,8 @@ func (p *Process) openSpeaker() error {
 		IgnoreGrade:   !p.config.VIP.MoveByGrade,
 
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
+		OnAddressesChange: p.services.onAddressesChange,
+
 		DrainTime:       p.drainer.drainDuration(),
 		DrainDeadlines:  p.drainer.drainDeadlines(),
 		OnHoldersChange: p.drainer.setRingMembers,

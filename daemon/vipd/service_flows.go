@@ -12,6 +12,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
+	"headgate/internal/wakeup"
 	"headgate/vip/conntrack"
 	"headgate/vip/election"
 	"headgate/vip/speaker"
@@ -45,6 +46,17 @@ func (s *services) maintainFlows(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-time.After(minPause + 2*time.Since(began)): // Spend at most a third of the time on scans.
+		}
+	}
+}
+
+// A host with IP forwarding tracks the datagrams to another host's address without NAT. Once it has the address, they bypass the service.
+func (s *services) onAddressesChange() {
+	for key, service := range s.appliedState.Load().services {
+		if key.Transport == model.UDP && !service.Local {
+			s.hasStaleFlows.Store(true)
+			wakeup.Send(s.changed)
+			return
 		}
 	}
 }
@@ -114,7 +126,7 @@ func (ss *serviceState) outlivesItsGateway(f conntrack.Flow, service *forward.Se
 	return usesNAT && endsInNginx && slices.Contains(ss.network.Pooled, f.Service.Addr())
 }
 
-// bypassesService reports whether a UDP client began to send before its service existed. The kernel then tracked the flow without NAT,
+// bypassesService reports whether a UDP client began to send before this host served it. The kernel then tracked the flow without NAT,
 // and keeps doing so for as long as the client sends. The flow must be deleted, or the client would never reach a pod.
 func (ss *serviceState) bypassesService(f conntrack.Flow, service *forward.Service) bool {
 	isForwarded := service != nil && !service.Local

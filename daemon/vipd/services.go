@@ -57,7 +57,7 @@ type services struct {
 
 	replicationError atomic.Value  // the message of the flow replicator's last error, as a string
 	hasStaleFlows    atomic.Bool   // some conntrack entries (flows) may no longer match their service, and await the cleanup
-	changed          chan struct{} // signals a new serviceState; capacity 1
+	changed          chan struct{} // signals a new serviceState or stale flows; capacity 1
 	watcherReady     chan struct{} // closed once hostWatcher is set
 
 	mu                 sync.Mutex       // guards the fields below

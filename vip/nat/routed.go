@@ -120,8 +120,7 @@ func hasDrainMark(kind uint32) part {
 //
 // The package vip/drain passes the other packets on, according to the mark that this chain sets.
 func (t *table) writeClassification() {
-	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack has seen the connection before this packet
-	const localFlow = 0      // the mark with none of vip/drain's bits
+	const localFlow = 0 // the mark with none of vip/drain's bits
 	addRule := t.resetChain(&nftables.Chain{Name: classificationChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)

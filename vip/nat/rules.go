@@ -226,6 +226,7 @@ func (t *table) writeIncomingScreen() {
 	addRule(isReply(), accept())
 	addRule(isServiceFlow(), dispatch(t.loadServiceKey(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.preferLocalListeners(addRule)
+	t.refuseUntranslatedRetries(addRule)
 
 	// If conntrack does not know the flow of a TCP packet that is not a SYN, the connection belongs to the previous host. Mark such a packet
 	// as Foreign. Otherwise, if a local process listens on the VIP, vip/drain would find that socket and keep the packet here.

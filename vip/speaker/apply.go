@@ -117,6 +117,10 @@ func (m *machine) handleExternalRemoval(now time.Time) {
 const kernelRetryDelay = 100 * time.Millisecond
 
 func (m *machine) applyAddresses(now time.Time, desired []Address, lifetime time.Duration) {
+	isRefresh := sameAddresses(desired, m.triedAddresses) && !m.applyFailed && !m.addressesMayHaveChanged
+	if !isRefresh && m.OnAddressesChange != nil {
+		defer m.OnAddressesChange()
+	}
 	m.addressesMayHaveChanged = false
 	m.triedAddresses = desired
 	m.triedLifetime = lifetime

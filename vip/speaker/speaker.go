@@ -183,6 +183,8 @@ type Config struct {
 	Log       *slog.Logger
 	// Observe is called for each transition, in order, from the goroutine of Run. It must not block, and may be nil.
 	Observe func(Transition)
+	// OnAddressesChange is called from the goroutine of Run once the kernel has other addresses. It must not block, and may be nil.
+	OnAddressesChange func()
 
 	// DrainTime is how long this host keeps serving the open connections of a VIP that it has given up. 0 drops them at once.
 	DrainTime time.Duration

@@ -1,0 +1,80 @@
+package vip
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"headgate/gateway/model"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
+)
+
+// A standby with IP forwarding passes on the packets that it gets for a Service, and tracks them without NAT. After a takeover, those
+// entries must not lead to a program that listens on the same port of the host, such as nginx or sshd.
+func testFlowsInTransitAtATakeover(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	lab.NewPods(t, 50)
+	b.Namespace.Sysctl(t, "net/ipv4/ip_forward", "1")
+	b.Namespace.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
+	greetOnAllAddresses(t, b.Namespace, 5000)
+	lab.Start(t)
+	services := tcpAndUDPServices(pool4, pool6, 5000, 50)
+	lab.Serve(t, services...)
+	lab.MoveAllVIPs(t, a)
+	shell(t, a.Namespace, "nft 'table inet deaf { chain in { type filter hook prerouting priority -400; th dport 5000 drop; }; }'")
+	shell(t, lab.Client, "nft 'table inet stay { chain in { type filter hook input priority 0; "+
+		"icmp type redirect drop; icmpv6 type nd-redirect drop; }; }'")
+	lab.Client.AddRoute(t, viplab.Interface, netip.PrefixFrom(pool4, 32), viplab.Address4(b.Number))
+	lab.Client.AddRoute(t, viplab.Interface, netip.PrefixFrom(pool6, 128), viplab.Address6(b.Number))
+
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	for _, s := range services {
+		clients.Go(func() {
+			f, err := viplab.Dial(t.Context(), lab.Client, anySource, s.Key)
+			if err != nil {
+				if s.Transport == model.UDP || !errors.Is(err, syscall.ECONNREFUSED) {
+					t.Errorf("%s: %v", s.Key, err)
+				}
+				return
+			}
+			defer func() { _ = f.Close() }()
+			if !s.HasPeer(f.Pod) {
+				t.Errorf("%s is answered by the host itself", s.Key)
+			}
+		})
+	}
+	netns.Eventually(t, viplab.WaitTimeout, "b tracks the first packets", func() bool {
+		return strings.Count(shell(t, b.Namespace, "cat /proc/net/nf_conntrack"), "dport=5000 ") == len(services)
+	})
+	lab.MoveAllVIPs(t, b)
+	connectAll(t, lab.Client, services)
+}
+
+// greetOnAllAddresses answers TCP in the format of a pod. Its UDP socket is silent, and only prevents ICMP errors.
+func greetOnAllAddresses(t *testing.T, host *netns.Namespace, port int) {
+	var tcp *net.TCPListener
+	var udp *net.UDPConn
+	err := host.Do(func() (err error) {
+		if tcp, err = net.ListenTCP("tcp", &net.TCPAddr{Port: port}); err == nil {
+			udp, err = net.ListenUDP("udp", &net.UDPAddr{Port: port})
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _, _ = tcp.Close(), udp.Close() })
+	go func() {
+		for conn, err := tcp.Accept(); err == nil; conn, err = tcp.Accept() {
+			_, _ = fmt.Fprintln(conn, conn.LocalAddr(), conn.RemoteAddr()) // the client reports a missing line
+			_ = conn.Close()
+		}
+	}()
+}

@@ -1,0 +1,25 @@
+package nat
+
+import (
+	"slices"
+
+	"github.com/google/nftables/expr"
+)
+
+// confirmed is IPS_CONFIRMED in a flow's status: conntrack has seen the flow before this packet.
+const confirmed = 1 << 3
+
+// refuseUntranslatedRetries keeps a service's clients away from a program that listens on the same port of the host.
+//
+// NAT is decided by a flow's first packet. If a host with IP forwarding passes a SYN on just before it takes the address, the next SYN of
+// that connection is local, but stays untranslated. No rule can change that, so the client must connect again.
+func (t *table) refuseUntranslatedRetries(addPreroutingRule func(...part)) {
+	status := masked(ct(expr.CtKeySTATUS), nativeEndian(confirmed|destinationNAT), nativeEndian(0))
+	isUntranslated := compare(status, expr.CmpOpEq, nativeEndian(confirmed)...)
+	toService := inSet(t.loadServiceKey(destination), kernelSet)
+	toWildcardService := slices.Concat(inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix),
+		notInSet(t.loadServiceKey(destination), serviceSet), t.destinationNotIn(pooledSet))
+	for _, isForwarded := range []part{toService, toWildcardService} {
+		addPreroutingRule(opensTCP(), isUntranslated, isForwarded, t.destinationIn(allVIPsSet), isLocal(destination, expr.CmpOpEq), reset())
+	}
+}
