@@ -296,8 +296,11 @@ func (r ringRules) writeRetiredFlowChain() {
 	add := r.addRegularChain(retiredFlowChain)
 	add(replaceMarkBits(retiredBit, 0))
 	add(protocol(unix.IPPROTO_TCP), r.fromTunnelWithHops(copiedHops, copiedHops), setMark(0), accept())
-	add(protocol(unix.IPPROTO_TCP), r.fromTunnelWithHops(searchHops+1, searchHops+MaxTunnelHosts), r.loadFlow(), notInSet(remoteFlowsSet),
-		setMark(0), r.send(copiedHops+len(r.ring)-1, r.hostAhead(1)), drop())
+	isUnlocated := slices.Concat(protocol(unix.IPPROTO_TCP), r.loadFlow(), notInSet(remoteFlowsSet))
+	startCopy := append(setMark(0), r.send(copiedHops+len(r.ring)-1, r.hostAhead(1))...)
+	add(r.fromTunnelWithHops(searchHops+1, searchHops+MaxTunnelHosts), isUnlocated, startCopy, drop())
+	// A search of this host would lose the packet to an older retired entry on another host.
+	add(notFromTunnel(), isUnlocated, withinAmbiguousRate(), startCopy, count(searchedCounter), drop())
 }
 
 // What these chains send depends on how many steps the search has left, so they have one rule for each possible hop limit. r.send changes
