@@ -36,11 +36,16 @@ func (s *services) maintainFlows(ctx context.Context) error {
 		if s.flowReplicator != nil && s.appliedState.Load().countInKernel() > 0 {
 			startReplicator()
 		}
-		if !s.hasStaleFlows.Swap(false) {
+		servicesChanged, addressesChanged := s.hasStaleFlows.Swap(false), s.hasOtherAddresses.Swap(false)
+		if !servicesChanged && !addressesChanged {
 			continue
 		}
+		isStale := (*serviceState).isStale
+		if !servicesChanged { // A takeover must keep the copies for a service that this host has yet to learn of.
+			isStale = (*serviceState).isUDPBypass
+		}
 		began := time.Now()
-		if err := s.deleteStaleFlows(); err != nil {
+		if err := s.deleteFlows(isStale); err != nil {
 			s.log.Warn("UDP flows may stay with pods that were removed", "err", err)
 		}
 		select {
@@ -54,7 +59,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 func (s *services) onAddressesChange() {
 	for key, service := range s.appliedState.Load().services {
 		if key.Transport == model.UDP && !service.Local {
-			s.hasStaleFlows.Store(true)
+			s.hasOtherAddresses.Store(true)
 			wakeup.Send(s.changed)
 			return
 		}
@@ -74,7 +79,7 @@ func (s *services) runFlowReplicator(ctx context.Context) {
 	}
 }
 
-func (s *services) deleteStaleFlows() error {
+func (s *services) deleteFlows(isStale func(*serviceState, conntrack.Flow) bool) error {
 	table, err := conntrack.Open()
 	if err != nil {
 		return err
@@ -82,13 +87,13 @@ func (s *services) deleteStaleFlows() error {
 	defer table.Close()
 	const anyMark = 0 // selects all flows, including those that headgate's rules did not create
 	return table.DeleteFunc(anyMark, func(f conntrack.Flow) bool {
-		if !s.appliedState.Load().isStale(f) {
+		if !isStale(s.appliedState.Load(), f) {
 			return false
 		}
 		// Check again under the lock, because the flow may belong to a change that is being applied right now.
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return s.appliedState.Load().isStale(f)
+		return isStale(s.appliedState.Load(), f)
 	})
 }
 
@@ -116,6 +121,10 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 	// their endpoint was removed.
 	canRebalance := f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent
 	return canRebalance && !service.KeepsFlowsTo(f.Backend)
+}
+
+func (ss *serviceState) isUDPBypass(f conntrack.Flow) bool {
+	return f.Protocol == unix.IPPROTO_UDP && !f.HasHeadgateMark && ss.isStale(f)
 }
 
 // outlivesItsGateway reports whether nginx has accepted a connection while its address belonged to a Gateway, and a Service has the address

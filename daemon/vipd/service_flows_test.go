@@ -74,6 +74,9 @@ func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 			if deleted := state.isStale(c.flow); deleted != c.wantDeleted {
 				t.Errorf("the flow is deleted: %t, want %t", deleted, c.wantDeleted)
 			}
+			if deleted := state.isUDPBypass(c.flow); deleted != (name == "UDP from before its service existed") {
+				t.Errorf("a takeover deletes the flow: %t", deleted)
+			}
 			afterFailedUpdate := state
 			afterFailedUpdate.err = errors.New("the kernel has refused the rules")
 			if afterFailedUpdate.isStale(c.flow) {

@@ -55,10 +55,11 @@ type services struct {
 	blocked      atomic.Pointer[blockedServices]
 	counters     atomic.Pointer[counters]
 
-	replicationError atomic.Value  // the message of the flow replicator's last error, as a string
-	hasStaleFlows    atomic.Bool   // some conntrack entries (flows) may no longer match their service, and await the cleanup
-	changed          chan struct{} // signals a new serviceState or stale flows; capacity 1
-	watcherReady     chan struct{} // closed once hostWatcher is set
+	replicationError  atomic.Value  // the message of the flow replicator's last error, as a string
+	hasStaleFlows     atomic.Bool   // some conntrack entries (flows) may no longer match their service, and await the cleanup
+	hasOtherAddresses atomic.Bool   // UDP flows that were in transit may now end here, and await the cleanup
+	changed           chan struct{} // signals a new serviceState or stale flows; capacity 1
+	watcherReady      chan struct{} // closed once hostWatcher is set
 
 	mu                 sync.Mutex       // guards the fields below
 	configuredBGP      bgpconfig.Plan   // from the key bgp in the configuration file
