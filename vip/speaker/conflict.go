@@ -186,7 +186,7 @@ func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAdd
 		vip.announcements.endQuiet()
 	case fromLiveMember:
 	case peer != nil && peer.isSilent():
-		m.noteSilentRival(vip, now)
+		m.noteSilentRival(vip, peer, now)
 	case peer != nil || !m.proxyHealthFor(vip).Ready: // A host that can serve never gives way to an unknown machine.
 		vip.announcements.markContested(now, conflictAnnounceFor)
 		vip.rivals.scheduleProbe(later(now, vip.announcements.last.Add(rivalProbeDelay)))
@@ -230,7 +230,7 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	vip.announcements.markContested(now, contestedAnnounceInterval)
 	if m.winsWithoutHeartbeats(vip, peer, now) {
 		if peer != nil && peer.isSilent() {
-			m.noteSilentRival(vip, now)
+			m.noteSilentRival(vip, peer, now)
 		}
 		return
 	}

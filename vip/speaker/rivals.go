@@ -31,14 +31,17 @@ type rivalWatch struct {
 }
 
 // silentRival records the signs that a member without heartbeats has the VIP.
-type silentRival struct{ firstSign, lastSign time.Time }
+type silentRival struct {
+	host                election.Host // of the last sign
+	firstSign, lastSign time.Time
+}
 
-func (r *silentRival) noteSign(now time.Time) (isNew bool) {
+func (r *silentRival) noteSign(host election.Host, now time.Time) (isNew bool) {
 	isNew = r.lastSign.IsZero() || now.Sub(r.lastSign) > conflictAnnounceFor
 	if isNew {
 		r.firstSign = now
 	}
-	r.lastSign = now
+	r.host, r.lastSign = host, now
 	return isNew
 }
 

@@ -115,6 +115,28 @@ func TestAShortFaultOfTheOwnerCostsNoConnection(t *testing.T) {
 	}
 }
 
+// The ring does not help a forwarded connection. The winner would translate it anew, perhaps with another source port.
+func TestTheWinnerAttractsNoClientsBeforeItHasTheirFlows(t *testing.T) {
+	first, n := seedRange(t)
+	for seed := first; seed < first+n; seed++ {
+		sim := startGroupWithSeed(t, seed, 3+int(seed%2), newVIP("192.0.2.10", noPreempt))
+		for _, h := range sim.hosts { // Each standby is then draining, like a rival that has given way.
+			h.flowCopyTime = 200 * time.Millisecond
+			sim.moveTo(sim.hostAfter(sim.owner()))
+			sim.run(time.Second)
+		}
+		winner := sim.owner()
+		winner.cutOffFor(sim.randomDuration(time.Second, longestHarmlessPause))
+		loser := sim.clientsHost()
+		sim.runChecking(time.Second, func() {
+			if loser.isOwner(sim.vips[0]) {
+				sim.wantClientsAt(loser)
+			}
+		})
+		sim.wantClientsAt(winner)
+	}
+}
+
 func TestOldConnectionsAreResetSoonAfterADeath(t *testing.T) {
 	const keepalivedsMedian = 3100 * time.Millisecond
 	for name, fault := range map[string]func(*simHost){

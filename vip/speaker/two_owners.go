@@ -119,15 +119,24 @@ func isCutOff(a grade.Assessment) bool {
 // corrects.
 func (m *machine) noteRivalGone(vip *vipState, peer *member, now time.Time) {
 	vip.rivals.hasWon = vip.rivals.hasWon || peer.host != vip.rivals.predecessor
-	vip.rivals.silent = silentRival{}
-	vip.announcements.endQuiet()
+	// With more than two hosts, the clients may be at another rival, which has yet to copy its flows.
+	if !m.hasRival(vip, now) {
+		vip.rivals.silent = silentRival{}
+		vip.announcements.endQuiet()
+	}
 	vip.announcements.restartSeries(now)
+}
+
+func (m *machine) hasRival(vip *vipState, now time.Time) bool {
+	liveRival, _ := m.strongestLiveOwner(vip)
+	suspect := m.members[vip.rivals.silent.host]
+	return liveRival != nil || (suspect != nil && suspect.isSilent() && now.Sub(vip.rivals.silent.lastSign) < conflictQuiet)
 }
 
 // noteSilentRival handles a sign that the kernel of a silent member has the VIP. Its heartbeats will probably resume in a moment. If they
 // do not, a probe decides.
-func (m *machine) noteSilentRival(vip *vipState, now time.Time) {
-	if isNew := vip.rivals.silent.noteSign(now); isNew {
+func (m *machine) noteSilentRival(vip *vipState, peer *member, now time.Time) {
+	if isNew := vip.rivals.silent.noteSign(peer.host, now); isNew {
 		vip.announcements.keepQuiet(now, conflictQuiet)
 	}
 	vip.announcements.markContested(now, conflictAnnounceFor) // frames may be lost, so repeat until one host gives way
@@ -165,7 +174,7 @@ func (m *machine) handleCheck(vip *vipState, now time.Time, responder net.Hardwa
 		return
 	}
 	if peer := m.memberWithMAC(responder); peer != nil && peer.isSilent() {
-		m.noteSilentRival(vip, now)
+		m.noteSilentRival(vip, peer, now)
 	}
 }
 
