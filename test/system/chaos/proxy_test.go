@@ -292,7 +292,7 @@ func testTwoDaemons(env *environment) {
 }
 
 // testNginxBinaryUpgrade starts a new nginx master with SIGUSR2, as nginx's documentation describes.
-// The daemon must notice that, push to the new master, and shut down the workers of the old master.
+// The daemon must notice that, push to the new master, and shut down the old one.
 func testNginxBinaryUpgrade(env *environment) {
 	clients := env.startDefaultLoad()
 	// nginx ignores SIGUSR2 while the process that started it is still alive, so restart the daemon first.
@@ -326,7 +326,6 @@ func testNginxBinaryUpgrade(env *environment) {
 		}
 		return nil
 	})
-	product.Must(env.t, syscall.Kill(oldMaster, syscall.SIGQUIT))
 	env.awaitOnlyProcessesOf(newMaster)
 	clients.awaitRequests(50)
 	clients.stopAndCheck()
