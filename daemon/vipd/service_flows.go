@@ -40,9 +40,9 @@ func (s *services) maintainFlows(ctx context.Context) error {
 		if !servicesChanged && !addressesChanged {
 			continue
 		}
-		isStale := (*serviceState).isStale
-		if !servicesChanged { // A takeover must keep the copies for a service that this host has yet to learn of.
-			isStale = (*serviceState).isUDPBypass
+		isStale := func(state *serviceState, f conntrack.Flow) bool {
+			// A takeover alone must keep the copies for a service that this host has yet to learn of.
+			return (servicesChanged && state.isStale(f)) || state.bypassesServiceHere(f, s.ownsOnLink)
 		}
 		began := time.Now()
 		if err := s.deleteFlows(isStale); err != nil {
@@ -55,8 +55,13 @@ func (s *services) maintainFlows(ctx context.Context) error {
 	}
 }
 
-// A host with IP forwarding tracks the datagrams to another host's address without NAT. Once it has the address, they bypass the service.
-func (s *services) onAddressesChange() {
+// A host tracks the datagrams that it sends or forwards to another host's address without NAT. Once it has the address, they bypass the
+// service.
+func (s *services) onAddressesChange(owned []speaker.Address) {
+	s.ownedOnLink.Store(&owned)
+	if len(owned) == 0 {
+		return
+	}
 	for key, service := range s.appliedState.Load().services {
 		if key.Transport == model.UDP && !service.Local {
 			s.hasOtherAddresses.Store(true)
@@ -64,6 +69,11 @@ func (s *services) onAddressesChange() {
 			return
 		}
 	}
+}
+
+func (s *services) ownsOnLink(ip netip.Addr) bool {
+	owned := s.ownedOnLink.Load()
+	return owned != nil && slices.ContainsFunc(*owned, func(a speaker.Address) bool { return a.IP == ip })
 }
 
 func (s *services) runFlowReplicator(ctx context.Context) {
@@ -108,7 +118,8 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 		return true
 	}
 	if createdByOurRules := f.HasHeadgateMark; !createdByOurRules {
-		return ss.bypassesService(f, service)
+		isInbound := ss.edgeAddresses[f.Service.Addr()] && !ss.edgeAddresses[f.Client.Addr()]
+		return isInbound && bypassesService(f, service)
 	}
 	if service == nil {
 		isToEdgeAddress := ss.edgeAddresses[f.Service.Addr()]
@@ -123,8 +134,13 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 	return canRebalance && !service.KeepsFlowsTo(f.Backend)
 }
 
-func (ss *serviceState) isUDPBypass(f conntrack.Flow) bool {
-	return f.Protocol == unix.IPPROTO_UDP && !f.HasHeadgateMark && ss.isStale(f)
+// bypassesServiceHere also covers clients on the edge hosts. While another host has the address, their entries must stay: a copy of the
+// owner's entry would take their place, and both hosts would translate the flow.
+func (ss *serviceState) bypassesServiceHere(f conntrack.Flow, ownsOnLink func(netip.Addr) bool) bool {
+	if ss.err != nil || f.HasHeadgateMark || !bypassesService(f, ss.serviceOf(f)) {
+		return false
+	}
+	return ss.modes[f.Service.Addr()].BGP() || ownsOnLink(f.Service.Addr())
 }
 
 // outlivesItsGateway reports whether nginx has accepted a connection while its address belonged to a Gateway, and a Service has the address
@@ -137,14 +153,10 @@ func (ss *serviceState) outlivesItsGateway(f conntrack.Flow, service *forward.Se
 
 // bypassesService reports whether a UDP client began to send before this host served it. The kernel then tracked the flow without NAT,
 // and keeps doing so for as long as the client sends. The flow must be deleted, or the client would never reach a pod.
-func (ss *serviceState) bypassesService(f conntrack.Flow, service *forward.Service) bool {
+func bypassesService(f conntrack.Flow, service *forward.Service) bool {
 	isForwarded := service != nil && !service.Local
-	if !isForwarded || f.Protocol != unix.IPPROTO_UDP {
-		return false
-	}
 	hasNoNAT := f.Backend == f.Service
-	isInbound := ss.edgeAddresses[f.Service.Addr()] && !ss.edgeAddresses[f.Client.Addr()]
-	return hasNoNAT && isInbound
+	return isForwarded && f.Protocol == unix.IPPROTO_UDP && hasNoNAT
 }
 
 func (ss *serviceState) mayHaveStaleFlows(old *serviceState) bool {

@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/vip/conntrack"
 	"headgate/vip/nat"
+	"headgate/vip/speaker"
 )
 
 func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
@@ -48,6 +49,7 @@ func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 	unmarked := func(protocol uint8, from, service, backend netip.AddrPort) conntrack.Flow {
 		return conntrack.Flow{Key: conntrack.Key{Protocol: protocol, Client: from, Service: service}, Source: from, Backend: backend}
 	}
+	ownsAll, ownsNone := func(netip.Addr) bool { return true }, func(netip.Addr) bool { return false }
 	for name, c := range map[string]struct {
 		flow        conntrack.Flow
 		wantDeleted bool
@@ -74,12 +76,21 @@ func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 			if deleted := state.isStale(c.flow); deleted != c.wantDeleted {
 				t.Errorf("the flow is deleted: %t, want %t", deleted, c.wantDeleted)
 			}
-			if deleted := state.isUDPBypass(c.flow); deleted != (name == "UDP from before its service existed") {
+			isBypass := name == "UDP from before its service existed" || name == "UDP without NAT from one of the edge hosts"
+			if deleted := state.bypassesServiceHere(c.flow, ownsAll); deleted != isBypass {
 				t.Errorf("a takeover deletes the flow: %t", deleted)
+			}
+			if state.bypassesServiceHere(c.flow, ownsNone) {
+				t.Error("the takeover of another address deletes the flow")
+			}
+			withBGP := state
+			withBGP.placement = &placement{modes: map[netip.Addr]speaker.Mode{forwarded.Addr(): speaker.ByOwner}}
+			if deleted := withBGP.bypassesServiceHere(c.flow, ownsNone); deleted != isBypass {
+				t.Errorf("with BGP, the flow is deleted: %t", deleted)
 			}
 			afterFailedUpdate := state
 			afterFailedUpdate.err = errors.New("the kernel has refused the rules")
-			if afterFailedUpdate.isStale(c.flow) {
+			if afterFailedUpdate.isStale(c.flow) || afterFailedUpdate.bypassesServiceHere(c.flow, ownsAll) {
 				t.Error("the flow is deleted although the services in the kernel are unknown")
 			}
 		})

@@ -119,7 +119,7 @@ const kernelRetryDelay = 100 * time.Millisecond
 func (m *machine) applyAddresses(now time.Time, desired []Address, lifetime time.Duration) {
 	isRefresh := sameAddresses(desired, m.triedAddresses) && !m.applyFailed && !m.addressesMayHaveChanged
 	if !isRefresh && m.OnAddressesChange != nil {
-		defer m.OnAddressesChange()
+		defer m.OnAddressesChange(desired)
 	}
 	m.addressesMayHaveChanged = false
 	m.triedAddresses = desired

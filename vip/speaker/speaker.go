@@ -183,8 +183,9 @@ type Config struct {
 	Log       *slog.Logger
 	// Observe is called for each transition, in order, from the goroutine of Run. It must not block, and may be nil.
 	Observe func(Transition)
-	// OnAddressesChange is called from the goroutine of Run once the kernel has other addresses. It must not block, and may be nil.
-	OnAddressesChange func()
+	// OnAddressesChange gets the addresses that this host announces by ARP or NDP, after each attempt to change or repair them in the kernel.
+	// It is called from the goroutine of Run, must neither block nor modify the slice, and may be nil.
+	OnAddressesChange func(owned []Address)
 
 	// DrainTime is how long this host keeps serving the open connections of a VIP that it has given up. 0 drops them at once.
 	DrainTime time.Duration

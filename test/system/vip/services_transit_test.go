@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 
+	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
@@ -24,14 +26,17 @@ func testFlowsInTransitAtATakeover(t *testing.T, proxy *viplab.Proxy) {
 	b.Namespace.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
 	greetOnAllAddresses(t, b.Namespace, 5000)
 	lab.Start(t)
-	services := tcpAndUDPServices(pool4, pool6, 5000, 50)
-	lab.Serve(t, services...)
+	pooled := tcpAndUDPServices(pool4, pool6, 5000, 50)
+	lab.Serve(t, slices.Concat(pooled, tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5000, 50))...)
+	services := slices.Concat(pooled, tcpAndUDPServices(viplab.Web4(), viplab.Web6(), 5000, 50)) // the wildcard covers the VIP "web"
 	lab.MoveAllVIPs(t, a)
 	shell(t, a.Namespace, "nft 'table inet deaf { chain in { type filter hook prerouting priority -400; th dport 5000 drop; }; }'")
 	shell(t, lab.Client, "nft 'table inet stay { chain in { type filter hook input priority 0; "+
 		"icmp type redirect drop; icmpv6 type nd-redirect drop; }; }'")
 	lab.Client.AddRoute(t, viplab.Interface, netip.PrefixFrom(pool4, 32), viplab.Address4(b.Number))
 	lab.Client.AddRoute(t, viplab.Interface, netip.PrefixFrom(pool6, 128), viplab.Address6(b.Number))
+	lab.Client.AddRoute(t, viplab.Interface, netip.PrefixFrom(viplab.Web4(), 32), viplab.Address4(b.Number))
+	lab.Client.AddRoute(t, viplab.Interface, netip.PrefixFrom(viplab.Web6(), 128), viplab.Address6(b.Number))
 
 	var clients sync.WaitGroup
 	defer clients.Wait()
@@ -55,6 +60,26 @@ func testFlowsInTransitAtATakeover(t *testing.T, proxy *viplab.Proxy) {
 	})
 	lab.MoveAllVIPs(t, b)
 	connectAll(t, lab.Client, services)
+}
+
+// A program such as rsyslog sends from one socket for as long as it runs, so its conntrack entry never expires.
+func testUDPClientOnAStandby(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	lab.NewPods(t, 50)
+	greetOnAllAddresses(t, b.Namespace, 5000)
+	lab.Start(t)
+	services := []forward.Service{viplab.Service(model.UDP, pool4, 5000, 50), viplab.Service(model.UDP, pool6, 5000, 50)}
+	lab.Serve(t, services...)
+	lab.MoveAllVIPs(t, a)
+	flows := connectAll(t, b.Namespace, services)
+	for _, owner := range []*viplab.Host{b, a} {
+		lab.MoveAllVIPs(t, owner)
+		for _, f := range flows {
+			if err := f.RoundTrip(t.Context()); err != nil {
+				t.Fatalf("after the move to %s, a client on b gets no response from %s: %v", owner.Name, f.RemoteAddr(), err)
+			}
+		}
+	}
 }
 
 // greetOnAllAddresses answers TCP in the format of a pod. Its UDP socket is silent, and only prevents ICMP errors.
