@@ -14,14 +14,14 @@ suite=(
   vip/drain '^Test(FlowsSurviveAMove|AllExpiresByItself|ANewProcessGoesOn|Available|ErrorMessagesReachTheOldOwner|AFlowFromAPortThatWasUsedBefore|AReusedPortAtABoundListener)$'
   vip/conntrack .
   vip/conntracksync .
-  test/system/rehash '^TestConnectionsSurvive$/^two_subnets|AtABoundListener'
+  test/system/rehash '^TestConnectionsSurvive$/^two_subnets|AtABoundListener|Retired'
   vip/addr .
   vip/arp .
   vip/ndp .
   sync/backend/hostnet .
   sync/backend/noderoutes .
   test/system/dsr '^Test(Packets|Probes)$'
-  test/system/vip 'TestVIP/^services:_(failover|in_transit_at_a_takeover|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
+  test/system/vip 'TestVIP/^services:_(failover|in_transit_at_a_takeover|a_UDP_client_on_a_standby|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
 )
 skip='Thousand|KilledAtAnyMoment|SavedRuleset'
 
