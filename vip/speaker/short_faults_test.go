@@ -137,6 +137,31 @@ func TestTheWinnerAttractsNoClientsBeforeItHasTheirFlows(t *testing.T) {
 	}
 }
 
+func TestTheWinnerStopsWaitingOnlyForARivalThatHasDied(t *testing.T) {
+	first, n := seedRange(t)
+	for seed := first; seed < first+n; seed++ {
+		for _, dies := range []bool{true, false} {
+			sim := startGroupWithSeed(t, seed, 2+int(seed%2), newVIP("192.0.2.10", noPreempt))
+			for _, h := range sim.hosts {
+				h.flowCopyTime = 500 * time.Millisecond
+			}
+			winner := sim.owner()
+			winner.cutOffFor(2 * time.Second)
+			loser := sim.clientsHost()
+			sim.run(200 * time.Millisecond)
+			sim.wantClientsAt(loser)
+			if dies {
+				loser.powerOff()
+				sim.run(500 * time.Millisecond)
+				sim.wantClientsAt(winner)
+			} else { // Its kernel still serves the flows that the winner lacks.
+				loser.pause()
+				sim.runChecking(500*time.Millisecond, func() { sim.wantClientsAt(loser) })
+			}
+		}
+	}
+}
+
 func TestOldConnectionsAreResetSoonAfterADeath(t *testing.T) {
 	const keepalivedsMedian = 3100 * time.Millisecond
 	for name, fault := range map[string]func(*simHost){
