@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/internal/wakeup"
+	"headgate/sync/backend/hostnet"
 	"headgate/vip/conntrack"
 	"headgate/vip/election"
 	"headgate/vip/speaker"
@@ -40,9 +41,10 @@ func (s *services) maintainFlows(ctx context.Context) error {
 		if !servicesChanged && !addressesChanged {
 			continue
 		}
+		local := localAddresses{}
 		isStale := func(state *serviceState, f conntrack.Flow) bool {
 			// A takeover alone must keep the copies for a service that this host has yet to learn of.
-			return (servicesChanged && state.isStale(f)) || state.bypassesServiceHere(f, s.ownsOnLink)
+			return (servicesChanged && state.isStale(f)) || state.bypassesServiceHere(f, local.contains)
 		}
 		began := time.Now()
 		if err := s.deleteFlows(isStale); err != nil {
@@ -58,7 +60,6 @@ func (s *services) maintainFlows(ctx context.Context) error {
 // A host tracks the datagrams that it sends or forwards to another host's address without NAT. Once it has the address, they bypass the
 // service.
 func (s *services) onAddressesChange(owned []speaker.Address) {
-	s.ownedOnLink.Store(&owned)
 	if len(owned) == 0 {
 		return
 	}
@@ -71,9 +72,15 @@ func (s *services) onAddressesChange(owned []speaker.Address) {
 	}
 }
 
-func (s *services) ownsOnLink(ip netip.Addr) bool {
-	owned := s.ownedOnLink.Load()
-	return owned != nil && slices.ContainsFunc(*owned, func(a speaker.Address) bool { return a.IP == ip })
+// localAddresses caches for one scan whether the kernel delivers an address locally, which is the rules' condition for NAT. That includes
+// the addresses that this host drains or serves by BGP.
+type localAddresses map[netip.Addr]bool
+
+func (l localAddresses) contains(ip netip.Addr) bool {
+	if _, known := l[ip]; !known {
+		l[ip] = hostnet.IsLocal(ip)
+	}
+	return l[ip]
 }
 
 func (s *services) runFlowReplicator(ctx context.Context) {
@@ -136,11 +143,11 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 
 // bypassesServiceHere also covers clients on the edge hosts. While another host has the address, their entries must stay: a copy of the
 // owner's entry would take their place, and both hosts would translate the flow.
-func (ss *serviceState) bypassesServiceHere(f conntrack.Flow, ownsOnLink func(netip.Addr) bool) bool {
+func (ss *serviceState) bypassesServiceHere(f conntrack.Flow, isLocal func(netip.Addr) bool) bool {
 	if ss.err != nil || f.HasHeadgateMark || !bypassesService(f, ss.serviceOf(f)) {
 		return false
 	}
-	return ss.modes[f.Service.Addr()].BGP() || ownsOnLink(f.Service.Addr())
+	return ss.edgeAddresses[f.Service.Addr()] && isLocal(f.Service.Addr())
 }
 
 // outlivesItsGateway reports whether nginx has accepted a connection while its address belonged to a Gateway, and a Service has the address

@@ -11,7 +11,6 @@ import (
 	"headgate/gateway/model"
 	"headgate/vip/conntrack"
 	"headgate/vip/nat"
-	"headgate/vip/speaker"
 )
 
 func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
@@ -82,11 +81,6 @@ func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 			}
 			if state.bypassesServiceHere(c.flow, ownsNone) {
 				t.Error("the takeover of another address deletes the flow")
-			}
-			withBGP := state
-			withBGP.placement = &placement{modes: map[netip.Addr]speaker.Mode{forwarded.Addr(): speaker.ByOwner}}
-			if deleted := withBGP.bypassesServiceHere(c.flow, ownsNone); deleted != isBypass {
-				t.Errorf("with BGP, the flow is deleted: %t", deleted)
 			}
 			afterFailedUpdate := state
 			afterFailedUpdate.err = errors.New("the kernel has refused the rules")

@@ -61,8 +61,6 @@ type services struct {
 	changed           chan struct{} // signals a new serviceState or stale flows; capacity 1
 	watcherReady      chan struct{} // closed once hostWatcher is set
 
-	ownedOnLink atomic.Pointer[[]speaker.Address] // nil until the speaker has applied its addresses
-
 	mu                 sync.Mutex       // guards the fields below
 	configuredBGP      bgpconfig.Plan   // from the key bgp in the configuration file
 	desired            *forward.Desired // nil while the services are unknown, in which case the kernel is left unchanged

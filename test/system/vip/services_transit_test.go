@@ -71,14 +71,46 @@ func testUDPClientOnAStandby(t *testing.T, proxy *viplab.Proxy) {
 	services := []forward.Service{viplab.Service(model.UDP, pool4, 5000, 50), viplab.Service(model.UDP, pool6, 5000, 50)}
 	lab.Serve(t, services...)
 	lab.MoveAllVIPs(t, a)
-	flows := connectAll(t, b.Namespace, services)
+	flows := append(connectAll(t, b.Namespace, services), // A client on the owner must choose its source, or it gets the VIP.
+		connect(t, a.Namespace, netip.AddrPortFrom(viplab.Address4(a.Number), 0), services[0]),
+		connect(t, a.Namespace, netip.AddrPortFrom(viplab.Address6(a.Number), 0), services[1]))
 	for _, owner := range []*viplab.Host{b, a} {
 		lab.MoveAllVIPs(t, owner)
 		for _, f := range flows {
 			if err := f.RoundTrip(t.Context()); err != nil {
-				t.Fatalf("after the move to %s, a client on b gets no response from %s: %v", owner.Name, f.RemoteAddr(), err)
+				t.Fatalf("after the move to %s, %s gets no response from %s: %v", owner.Name, f.LocalAddr(), f.RemoteAddr(), err)
 			}
 		}
+	}
+}
+
+// A former owner still has the address while it drains, so its own clients depend on its rules.
+func testUDPClientBeforeItsService(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	lab.NewPods(t, 50)
+	greetOnAllAddresses(t, b.Namespace, 5000)
+	lab.Start(t)
+	other := viplab.Service(model.TCP, pool4, 5001, 50)
+	lab.Serve(t, other)
+	lab.MoveAllVIPs(t, b)
+	connect(t, lab.Client, anySource, viplab.Service(model.TCP, viplab.Web4(), 5000)) // for b to drain
+	lab.MoveAllVIPs(t, a)
+
+	from, to := netip.AddrPortFrom(viplab.Address4(b.Number), 4000), viplab.Service(model.UDP, viplab.Web4(), 5000, 50)
+	reached := make(chan error, 1)
+	go func() {
+		f, err := viplab.Dial(t.Context(), b.Namespace, from, to.Key)
+		if err == nil {
+			err = f.Close()
+		}
+		reached <- err
+	}()
+	netns.Eventually(t, viplab.WaitTimeout, "b tracks the first datagram", func() bool {
+		return strings.Contains(shell(t, b.Namespace, "cat /proc/net/nf_conntrack"), "sport=4000 ")
+	})
+	lab.Serve(t, other, viplab.Service(model.UDP, netip.IPv4Unspecified(), 5000, 50))
+	if err := <-reached; err != nil {
+		t.Errorf("a client on b reaches no pod: %v", err)
 	}
 }
 
