@@ -87,6 +87,7 @@ func testShortFaults(t *testing.T, proxy *viplab.Proxy) {
 			}
 			site.MoveAllVIPs(t, site.Hosts[owner])
 			site.connectClients(t, "before the fault")
+			site.awaitCopiesOfRemappedFlows(t)
 
 			var repairs []func()
 			for _, victim := range c.victims {
@@ -118,6 +119,7 @@ type busySite struct {
 	sourcePort uint16
 	toNginx    map[string]*viplab.Flows
 	toServices []*busyFlow
+	remapped   []*viplab.Flow // NAT has changed their source port
 }
 
 type busyFlow struct {
@@ -185,7 +187,20 @@ func (s *busySite) connectToService(t *testing.T, from netip.AddrPort, to forwar
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.toServices = append(s.toServices, busy)
+	if flow.Source.Port() != from.Port() {
+		s.remapped = append(s.remapped, flow)
+	}
 	go busy.keepSending(t.Context(), flow)
+}
+
+// Replication is asynchronous, so a flow that depends on its copy is unprotected for its first milliseconds. The other flows get no time,
+// because they must survive without one.
+func (s *busySite) awaitCopiesOfRemappedFlows(t *testing.T) {
+	for _, h := range s.Hosts {
+		netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the copies", func() bool {
+			return h.CountTracked(t, s.remapped) == len(s.remapped)
+		})
+	}
 }
 
 func (b *busyFlow) keepSending(ctx context.Context, flow *viplab.Flow) {
