@@ -223,9 +223,10 @@ func TestHashesMatchOnlyForEqualSecretsInOneBundle(t *testing.T) {
 }
 
 // The scrubber knows no secrets here, so it must recognize them by their shape. Harmless text must not get a placeholder.
+// No secret is hexadecimal, because a placeholder's random hash could contain it.
 func TestScrubbedTexts(t *testing.T) {
 	for _, c := range []struct{ name, in, mustHave, mustLack string }{
-		{name: "query", in: `request: "GET /cart?token=abc&x=1 HTTP/1.1", host: "shop"`, mustHave: `GET /cart?[secret `, mustLack: "abc"},
+		{name: "query", in: `request: "GET /cart?token=xyz&x=1 HTTP/1.1", host: "shop"`, mustHave: `GET /cart?[secret `, mustLack: "xyz"},
 		{
 			name: "key in JSON", in: `{"key":"-----BEGIN EC PRIVATE KEY-----\nMHcCAQ\n-----END EC PRIVATE KEY-----\n"}`,
 			mustHave: `{"key":"[secret `, mustLack: "MHcCAQ",
@@ -235,7 +236,7 @@ func TestScrubbedTexts(t *testing.T) {
 		{name: "URL", in: "proxy http://user:hunter2@10.0.0.1/", mustHave: "http://user:[secret ", mustLack: "hunter2"},
 		{name: "token in a URL", in: "clone https://glpat-12345@git.example.com/x", mustHave: "https://[secret ", mustLack: "glpat"},
 		{name: "no user in a URL", in: "see https://example.com/a@b", mustHave: "https://example.com/a@b", mustLack: "[secret"},
-		{name: "cookie", in: `"Set-Cookie": "INGRESSCOOKIE=12345; Path=/"`, mustHave: `"Set-Cookie": "[secret `, mustLack: "12345"},
+		{name: "cookie", in: `"Set-Cookie": "INGRESSCOOKIE=vwxyz; Path=/"`, mustHave: `"Set-Cookie": "[secret `, mustLack: "vwxyz"},
 		{name: "password", in: `{"password": "hunter2", "user": "x"}`, mustHave: `"user": "x"`, mustLack: "hunter2"},
 		{
 			name: "words", in: "the token expires on Sunday, the secret shop/tls is missing",
