@@ -25,11 +25,7 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 	case MemberSilent:
 		m.reannounceAfterLoss(now, peer)
 		peer.holdUntil = now.Add(pauseHold - m.Timing.Detection)
-		wasAlive := peer.alive
 		peer.markDead(now, event.Reason)
-		if wasAlive {
-			m.stopWaitingFor(peer, now)
-		}
 	case MemberQuiet:
 		peer.overdueSince = now
 	case MemberGone:

@@ -137,28 +137,47 @@ func TestTheWinnerAttractsNoClientsBeforeItHasTheirFlows(t *testing.T) {
 	}
 }
 
-func TestTheWinnerStopsWaitingOnlyForARivalThatHasDied(t *testing.T) {
-	first, n := seedRange(t)
-	for seed := first; seed < first+n; seed++ {
-		for _, dies := range []bool{true, false} {
-			sim := startGroupWithSeed(t, seed, 2+int(seed%2), newVIP("192.0.2.10", noPreempt))
-			for _, h := range sim.hosts {
-				h.flowCopyTime = 500 * time.Millisecond
+// A link that has just come back often fails again. So a rival's silence must not end the quiet, although the rival may have died.
+func TestASecondFaultWhileTwoOwnersResolveTheirConflict(t *testing.T) {
+	keepsClients := func(sim *simulation, h *simHost) {
+		sim.runChecking(700*time.Millisecond, func() {
+			if h.isOwner(sim.vips[0]) {
+				sim.wantClientsAt(h)
 			}
-			winner := sim.owner()
-			winner.cutOffFor(2 * time.Second)
-			loser := sim.clientsHost()
-			sim.run(200 * time.Millisecond)
-			sim.wantClientsAt(loser)
-			if dies {
-				loser.powerOff()
-				sim.run(500 * time.Millisecond)
-				sim.wantClientsAt(winner)
-			} else { // Its kernel still serves the flows that the winner lacks.
-				loser.pause()
-				sim.runChecking(500*time.Millisecond, func() { sim.wantClientsAt(loser) })
+		})
+	}
+	for name, check := range map[string]func(sim *simulation, winner, loser *simHost){
+		"the loser is cut off briefly": func(sim *simulation, _, loser *simHost) {
+			loser.isCutOff = true
+			sim.after(300*time.Millisecond, func() { loser.isCutOff = false })
+			keepsClients(sim, loser)
+		},
+		"the loser pauses": func(sim *simulation, _, loser *simHost) {
+			loser.pause()
+			keepsClients(sim, loser)
+		},
+		"the loser dies": func(sim *simulation, winner, loser *simHost) {
+			loser.powerOff()
+			sim.run(conflictQuiet)
+			sim.wantClientsAt(winner)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			first, n := seedRange(t)
+			for seed := first; seed < first+n; seed++ {
+				sim := startGroupWithSeed(t, seed, 2+int(seed%2), newVIP("192.0.2.10", noPreempt))
+				for _, h := range sim.hosts {
+					h.flowCopyTime = 500 * time.Millisecond
+				}
+				winner := sim.owner()
+				winner.cutOffFor(2 * time.Second)
+				loser := sim.clientsHost()
+				sim.run(200 * time.Millisecond)
+				sim.wantClientsAt(loser)
+
+				check(sim, winner, loser)
 			}
-		}
+		})
 	}
 }
 

@@ -127,22 +127,6 @@ func (m *machine) noteRivalGone(vip *vipState, peer *member, now time.Time) {
 	vip.announcements.restartSeries(now)
 }
 
-// stopWaitingFor handles a rival that has fallen silent before it gave way. If it is dead, its clients wait for an announcement. If its
-// kernel still responds, the probe before that announcement restores the quiet.
-func (m *machine) stopWaitingFor(peer *member, now time.Time) {
-	for _, vip := range m.vipStates {
-		if vip.state != Active || !vip.rivals.hasSecondOwner() || vip.rivals.secondOwner != peer.host {
-			continue
-		}
-		if vip.rivals.silent.host == peer.host { // That sign is older than its last heartbeat.
-			vip.rivals.silent = silentRival{}
-		}
-		if !m.hasRival(vip, now) {
-			vip.announcements.endQuiet()
-		}
-	}
-}
-
 func (m *machine) hasRival(vip *vipState, now time.Time) bool {
 	liveRival, _ := m.strongestLiveOwner(vip)
 	suspect := m.members[vip.rivals.silent.host]
