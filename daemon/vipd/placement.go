@@ -105,6 +105,7 @@ type placement struct {
 	refused               map[netip.Addr]error  // the service addresses that cannot be served, with the reason
 	reserved              map[netip.Addr]string // addresses that no service may use, with the reason
 	edgeAddresses         map[netip.Addr]bool   // all addresses of the edge hosts, including shared addresses
+	ownAddresses          []netip.Addr          // this host's addresses, without the shared ones
 
 	ingressPorts []uint16   // the ports of the configured listeners
 	controlPlane netip.Addr // the VIP of the Kubernetes API, or zero
@@ -115,7 +116,7 @@ func newPlacement(c config.Config, bgpPlan bgpconfig.Plan, host hostNetwork, int
 	p := &placement{
 		network: &nat.Network{Links: host.links}, bgpPlan: bgpPlan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
 		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, reserved: map[netip.Addr]string{},
-		edgeAddresses: map[netip.Addr]bool{},
+		edgeAddresses: map[netip.Addr]bool{}, ownAddresses: host.Addresses,
 	}
 	for _, listener := range slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS) {
 		p.ingressPorts = append(p.ingressPorts, listener.Port())

@@ -246,10 +246,13 @@ func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 	return "", false
 }
 
-// IsStale reports whether this host would delete a copy of the flow.
-func (s *services) IsStale(f conntrack.Flow) bool {
+func (s *services) IgnoresCopy(f conntrack.Flow) bool { return s.appliedState.Load().ignoresCopy(f) }
+
+// ignoresCopy reports whether this host would delete the copy, or is the flow's client. A client's own entry keeps copies out, but a
+// takeover deletes that entry for UDP. With the copy, both hosts would translate the flow, and the client would get no replies.
+func (ss *serviceState) ignoresCopy(f conntrack.Flow) bool {
 	f.HasHeadgateMark = true
-	return f.Protocol == unix.IPPROTO_UDP && s.appliedState.Load().isStale(f)
+	return f.Protocol == unix.IPPROTO_UDP && (ss.isStale(f) || slices.Contains(ss.ownAddresses, f.Client.Addr()))
 }
 
 func (s *services) flowsCopiedTo(host election.Host) bool {

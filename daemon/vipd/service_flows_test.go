@@ -7,8 +7,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
+	"headgate/gateway/reach"
 	"headgate/vip/conntrack"
 	"headgate/vip/nat"
 )
@@ -88,5 +91,21 @@ func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 				t.Error("the flow is deleted although the services in the kernel are unknown")
 			}
 		})
+	}
+}
+
+func TestAHostIgnoresCopiesOfItsOwnUDPFlows(t *testing.T) {
+	own, partner := netip.MustParseAddrPort("192.0.2.2:40000"), netip.MustParseAddrPort("192.0.2.1:40000")
+	address, pod := netip.MustParseAddrPort("192.0.2.10:53"), netip.MustParseAddrPort("10.244.1.2:53")
+	host := hostNetwork{Host: reach.Host{Addresses: []netip.Addr{own.Addr()}}, edgeHosts: []netip.Addr{partner.Addr()}}
+	state := serviceState{
+		placement: newPlacement(config.Config{}, bgpconfig.Plan{}, host, nil),
+		services:  map[forward.Key]*forward.Service{{Address: address, Transport: model.UDP}: {Peers: []forward.Peer{{Address: pod}}}},
+	}
+	for client, want := range map[netip.AddrPort]bool{own: true, partner: false, netip.MustParseAddrPort("198.51.100.7:40000"): false} {
+		f := conntrack.Flow{Key: conntrack.Key{Protocol: unix.IPPROTO_UDP, Client: client, Service: address}, Source: address, Backend: pod}
+		if got := state.ignoresCopy(f); got != want {
+			t.Errorf("the copy of a flow from %s is ignored: %t, want %t", client, got, want)
+		}
 	}
 }

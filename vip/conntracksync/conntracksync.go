@@ -33,8 +33,9 @@ type Edge interface {
 	// Owner returns the host that owns a VIP, and whether this host forwards the VIP's flows. This host does so if it is the owner, or
 	// was the owner until a planned move a moment ago.
 	Owner(a netip.Addr) (host string, forwardedHere bool)
-	// IsStale reports whether a flow leads to an endpoint that is gone. A host that has missed a change still sends such flows.
-	IsStale(conntrack.Flow) bool
+	// IgnoresCopy reports whether a received flow must stay out of this host's kernel. For example, a host that has missed a change still
+	// sends flows to endpoints that are gone.
+	IgnoresCopy(conntrack.Flow) bool
 	// Keys returns the shared keys, of 32 bytes each. This host authenticates with the first key, and accepts any of them.
 	Keys() [][]byte
 	// Bindings returns the session affinity bindings of the VIPs that this host forwards. A binding ties a client IP to a backend.

@@ -73,7 +73,7 @@ type fixedOwner struct {
 	removedBackend netip.AddrPort
 }
 
-func (e fixedOwner) IsStale(f conntrack.Flow) bool { return f.Backend == e.removedBackend }
+func (e fixedOwner) IgnoresCopy(f conntrack.Flow) bool { return f.Backend == e.removedBackend }
 
 func (fixedOwner) Owner(netip.Addr) (host string, forwardedByThisHost bool) { return "owner", false }
 

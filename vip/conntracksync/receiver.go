@@ -126,7 +126,7 @@ func (r *receiver) senderOwnsAddress(f conntrack.Flow) bool {
 // Only the owner of a service address may replace or delete its entries. Other hosts may only add entries, because a host that was
 // partitioned can have outdated flows.
 func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
-	if op == opPut && r.Edge.IsStale(f) {
+	if op == opPut && r.Edge.IgnoresCopy(f) {
 		return nil
 	}
 	// opCover and opBind change no conntrack entry, so they are handled below for every kind of address.

@@ -84,6 +84,35 @@ func testUDPClientOnAStandby(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
+// The standby's takeover deletes its untranslated entry, which had kept the owner's copy of that flow out of its kernel.
+func testUDPClientOnAStandbyAfterAPartition(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	lab.NewPods(t, 50)
+	lab.Start(t)
+	services := []forward.Service{viplab.Service(model.UDP, pool4, 5000, 50), viplab.Service(model.UDP, pool6, 5000, 50)}
+	lab.Serve(t, services...)
+	lab.MoveAllVIPs(t, a)
+	flows := connectAll(t, b.Namespace, services)
+
+	lab.LAN.Cut(t, a.Namespace, viplab.Interface)
+	netns.Eventually(t, viplab.WaitTimeout, "b has deleted its entries", func() bool {
+		return !strings.Contains(shell(t, b.Namespace, "cat /proc/net/nf_conntrack"), "dport=5000 ")
+	})
+	lab.LAN.Heal(t, a.Namespace, viplab.Interface)
+	lab.AwaitSettled(t)
+	lab.MoveAllVIPs(t, a)
+	lab.awaitCopies(t, b, services)
+
+	if n := b.CountTracked(t, flows); n > 0 {
+		t.Errorf("b has copies of %d flows of its own clients", n)
+	}
+	for _, f := range flows {
+		if err := f.RoundTrip(t.Context()); err != nil {
+			t.Errorf("%s gets no response from %s: %v", f.LocalAddr(), f.RemoteAddr(), err)
+		}
+	}
+}
+
 // A former owner still has the address while it drains, so its own clients depend on its rules.
 func testUDPClientBeforeItsService(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
