@@ -139,22 +139,19 @@ func TestTheWinnerAttractsNoClientsBeforeItHasTheirFlows(t *testing.T) {
 
 // A link that has just come back often fails again. So a rival's silence must not end the quiet, although the rival may have died.
 func TestASecondFaultWhileTwoOwnersResolveTheirConflict(t *testing.T) {
-	keepsClients := func(sim *simulation, h *simHost) {
-		sim.runChecking(700*time.Millisecond, func() {
-			if h.isOwner(sim.vips[0]) {
-				sim.wantClientsAt(h)
-			}
-		})
-	}
 	for name, check := range map[string]func(sim *simulation, winner, loser *simHost){
 		"the loser is cut off briefly": func(sim *simulation, _, loser *simHost) {
 			loser.isCutOff = true
 			sim.after(300*time.Millisecond, func() { loser.isCutOff = false })
-			keepsClients(sim, loser)
+			sim.runChecking(700*time.Millisecond, func() {
+				if loser.isOwner(sim.vips[0]) {
+					sim.wantClientsAt(loser)
+				}
+			})
 		},
 		"the loser pauses": func(sim *simulation, _, loser *simHost) {
 			loser.pause()
-			keepsClients(sim, loser)
+			sim.runChecking(700*time.Millisecond, func() { sim.wantClientsAt(loser) })
 		},
 		"the loser dies": func(sim *simulation, winner, loser *simHost) {
 			loser.powerOff()
