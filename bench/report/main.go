@@ -10,8 +10,10 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
+	"os/exec"
 	"os/signal"
 	"strings"
 	"syscall"
@@ -58,6 +60,7 @@ func measureAndPublish(ctx context.Context, skip, keep []string, timeLimit time.
 	if err != nil {
 		return err
 	}
+	warnOfMissingPeers(os.Stdout)
 	r := runner{folder: workFolder, origin: runOrigin, skip: skip, timeLimit: timeLimit, progress: os.Stdout}
 	if len(keep) > 0 {
 		var published results
@@ -73,6 +76,15 @@ func measureAndPublish(ctx context.Context, skip, keep []string, timeLimit time.
 		return err
 	}
 	return writeJSON(publishedFile, all)
+}
+
+// warnOfMissingPeers runs before the first benchmark, because the gaps in the pages would only show half an hour later.
+func warnOfMissingPeers(w io.Writer) {
+	for _, program := range []string{"traefik", "caddy"} {
+		if _, err := exec.LookPath(program); err != nil {
+			_, _ = fmt.Fprintf(w, "warning: %s is not on the PATH, so its figures will be missing; see docs/development/benchmarks.md\n", program)
+		}
+	}
 }
 
 func writePublishedPages() error {

@@ -103,6 +103,19 @@ func TestPageListsBenchmarksSkippedByTheTimeLimit(t *testing.T) {
 	wantError(t, err, `no benchmark "typo"`)
 }
 
+func TestOnlyAMissingPeerGetsAWarning(t *testing.T) {
+	folder := t.TempDir()
+	if err := os.Symlink("/bin/sh", filepath.Join(folder, "caddy")); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", folder)
+	var output strings.Builder
+	warnOfMissingPeers(&output)
+	if got := output.String(); !strings.Contains(got, "traefik is not on the PATH") || strings.Contains(got, "caddy") {
+		t.Errorf("the warnings are %q, want only one for traefik", got)
+	}
+}
+
 // NaN stands for a value that was not measured.
 func TestMissedBudgetsAreMarked(t *testing.T) {
 	for want, got := range map[string]string{
