@@ -110,7 +110,11 @@ func (s *services) deleteFlows(isStale func(*serviceState, conntrack.Flow) bool)
 		// Check again under the lock, because the flow may belong to a change that is being applied right now.
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return isStale(s.appliedState.Load(), f)
+		if !isStale(s.appliedState.Load(), f) {
+			return false
+		}
+		s.clientsBehind.learnFrom(f)
+		return true
 	})
 }
 
@@ -246,7 +250,9 @@ func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 	return "", false
 }
 
-func (s *services) IgnoresCopy(f conntrack.Flow) bool { return s.appliedState.Load().ignoresCopy(f) }
+func (s *services) IgnoresCopy(f conntrack.Flow) bool {
+	return s.appliedState.Load().ignoresCopy(f) || s.clientsBehind.includesClientOf(f)
+}
 
 // ignoresCopy reports whether this host would delete the copy, or is the flow's client. A client's own entry keeps copies out, but a
 // takeover deletes that entry for UDP. With the copy, both hosts would translate the flow, and the client would get no replies.

@@ -39,6 +39,7 @@ type Flow struct {
 	TimeoutSeconds  uint32
 	HasHeadgateMark bool
 	IsRetired       bool
+	HasSeenReply    bool
 	// Assured is the kernel's flag of that name. A UDP flow gets it when traffic continues for some time after the first reply.
 	Assured bool
 }
@@ -131,7 +132,7 @@ func decodeFlow(m nfnetlink.Message) Flow {
 		case ctaProtoInfo:
 			f.State = uint8(value.At(infoTCP).At(tcpState).Number())
 		case ctaStatus:
-			f.Assured = value.Number()&assured != 0
+			f.HasSeenReply, f.Assured = value.Number()&seenReply != 0, value.Number()&assured != 0
 		case ctaTimeout:
 			f.TimeoutSeconds = uint32(value.Number())
 		case ctaMark:

@@ -67,13 +67,7 @@ func (l *failoverLab) awaitCopies(t *testing.T, h *viplab.Host, services []forwa
 func testClientsOnStandbyHost(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
 	pods := lab.NewPods(t, 50)
-	routedClient := netns.New(t) // in the network 198.51.100.0/24, with b as its router
-	prefix := netip.MustParsePrefix
-	netns.Veth(t, netns.End{Namespace: b.Namespace, Interface: "eth1"}, netns.End{Namespace: routedClient, Interface: "eth0"})
-	shell(t, b.Namespace, "ip address add 198.51.100.1/24 dev eth1; echo 1 >/proc/sys/net/ipv4/ip_forward")
-	routedClient.AddAddress(t, "eth0", prefix("198.51.100.2/24"))
-	routedClient.AddRoute(t, "eth0", prefix("0.0.0.0/0"), netip.MustParseAddr("198.51.100.1"))
-	a.Namespace.AddRoute(t, viplab.Interface, prefix("198.51.100.0/24"), viplab.Address4(b.Number))
+	routedClient := addClientBehind(t, b, a)
 	lab.Start(t)
 	services := tcpAndUDPServices(pool4, pool6, 5000, 50)
 	lab.Serve(t, services...)
@@ -86,6 +80,18 @@ func testClientsOnStandbyHost(t *testing.T, proxy *viplab.Proxy) {
 	if n, refused := b.CountTracked(t, flows), b.Status(t).Services.Copies.Refused; n > 0 || refused > 0 {
 		t.Errorf("%d entries were replaced, and %d copies count as refused", n, refused)
 	}
+}
+
+// addClientBehind returns a client with the address 198.51.100.2, which the other host reaches through the router.
+func addClientBehind(t *testing.T, router, other *viplab.Host) *netns.Namespace {
+	client := netns.New(t)
+	prefix := netip.MustParsePrefix
+	netns.Veth(t, netns.End{Namespace: router.Namespace, Interface: "eth1"}, netns.End{Namespace: client, Interface: "eth0"})
+	shell(t, router.Namespace, "ip address add 198.51.100.1/24 dev eth1; echo 1 >/proc/sys/net/ipv4/ip_forward")
+	client.AddAddress(t, "eth0", prefix("198.51.100.2/24"))
+	client.AddRoute(t, "eth0", prefix("0.0.0.0/0"), netip.MustParseAddr("198.51.100.1"))
+	other.Namespace.AddRoute(t, viplab.Interface, prefix("198.51.100.0/24"), viplab.Address4(router.Number))
+	return client
 }
 
 // publicNetwork is a second network, on the clients' side. The hosts are attached to it with the interface pub0.

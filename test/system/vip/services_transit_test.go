@@ -113,6 +113,51 @@ func testUDPClientOnAStandbyAfterAPartition(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
+// One of the clients is routed, like a virtual machine. The other is masqueraded, like a container.
+func testUDPClientsBehindAStandby(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	lab.NewPods(t, 50)
+	guest := addClientBehind(t, b, a)
+	guest.AddAddress(t, "eth0", netip.MustParsePrefix("198.51.100.3/24"))
+	shell(t, b.Namespace, "nft 'table ip guests { chain out { type nat hook postrouting priority 110; "+
+		"ip saddr 198.51.100.3 oifname eth0 masquerade; }; }'")
+	lab.Start(t)
+	services := []forward.Service{viplab.Service(model.UDP, pool4, 5000, 50)}
+	lab.Serve(t, services...)
+	lab.MoveAllVIPs(t, a)
+	flows := []*viplab.Flow{
+		connect(t, guest, netip.MustParseAddrPort("198.51.100.2:4002"), services[0]),
+		connect(t, guest, netip.MustParseAddrPort("198.51.100.3:4003"), services[0]),
+	}
+	requireResponses := func(event string) {
+		t.Helper()
+		for _, f := range flows {
+			if err := f.RoundTrip(t.Context()); err != nil {
+				t.Fatalf("%s, %s gets no response: %v", event, f.LocalAddr(), err)
+			}
+		}
+	}
+	// The clients keep sending, or their entries would simply expire.
+	moveTo := func(owner *viplab.Host, translatedByB int) {
+		t.Helper()
+		lab.MoveAllVIPs(t, owner)
+		netns.Eventually(t, viplab.WaitTimeout, "only the owner translates the flows", func() bool {
+			requireResponses("while " + owner.Name + " has the address")
+			return b.CountTracked(t, flows) == translatedByB
+		})
+	}
+
+	lab.LAN.Cut(t, a.Namespace, viplab.Interface)
+	requireResponses("during the partition")
+	lab.LAN.Heal(t, a.Namespace, viplab.Interface)
+	lab.AwaitSettled(t)
+	moveTo(a, 0)
+	moveTo(b, len(flows))
+	moveTo(a, 0)
+	lab.awaitCopies(t, b, services)
+	requireResponses("after the owner has sent its flows")
+}
+
 // A former owner still has the address while it drains, so its own clients depend on its rules.
 func testUDPClientBeforeItsService(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)

@@ -91,6 +91,7 @@ func TestVIP(t *testing.T) {
 		{"services: in transit at a takeover", testFlowsInTransitAtATakeover},
 		{"services: a UDP client on a standby", testUDPClientOnAStandby},
 		{"services: a UDP client after a partition", testUDPClientOnAStandbyAfterAPartition},
+		{"services: a UDP client behind a standby", testUDPClientsBehindAStandby},
 		{"services: a UDP client before its service", testUDPClientBeforeItsService},
 		{"services: a pool on a second interface", testHandoverOverSecondInterface},
 		{"services: a second port on the network", testSecondPortOfTheOwner},
