@@ -113,7 +113,7 @@ func (s *services) deleteFlows(isStale func(*serviceState, conntrack.Flow) bool)
 		if !isStale(s.appliedState.Load(), f) {
 			return false
 		}
-		s.clientsBehind.learnFrom(f)
+		s.flowsBehind.learnFrom(f)
 		return true
 	})
 }
@@ -251,8 +251,10 @@ func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 }
 
 func (s *services) IgnoresCopy(f conntrack.Flow) bool {
-	return s.appliedState.Load().ignoresCopy(f) || s.clientsBehind.includesClientOf(f)
+	return s.appliedState.Load().ignoresCopy(f) || s.flowsBehind.contains(f.Key)
 }
+
+func (s *services) WithholdsCopy(key conntrack.Key) bool { return s.flowsBehind.contains(key) }
 
 // ignoresCopy reports whether this host would delete the copy, or is the flow's client. A client's own entry keeps copies out, but a
 // takeover deletes that entry for UDP. With the copy, both hosts would translate the flow, and the client would get no replies.

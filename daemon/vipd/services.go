@@ -60,7 +60,7 @@ type services struct {
 	hasOtherAddresses atomic.Bool   // UDP flows that were in transit may now end here, and await the cleanup
 	changed           chan struct{} // signals a new serviceState or stale flows; capacity 1
 	watcherReady      chan struct{} // closed once hostWatcher is set
-	clientsBehind     clientsBehind
+	flowsBehind       flowsBehind
 
 	mu                 sync.Mutex       // guards the fields below
 	configuredBGP      bgpconfig.Plan   // from the key bgp in the configuration file

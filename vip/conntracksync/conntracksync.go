@@ -36,6 +36,9 @@ type Edge interface {
 	// IgnoresCopy reports whether a received flow must stay out of this host's kernel. For example, a host that has missed a change still
 	// sends flows to endpoints that are gone.
 	IgnoresCopy(conntrack.Flow) bool
+	// WithholdsCopy reports whether a local flow must stay out of the other hosts' kernels. It is not asked for a spread VIP, whose packets
+	// reach all hosts.
+	WithholdsCopy(conntrack.Key) bool
 	// Keys returns the shared keys, of 32 bytes each. This host authenticates with the first key, and accepts any of them.
 	Keys() [][]byte
 	// Bindings returns the session affinity bindings of the VIPs that this host forwards. A binding ties a client IP to a backend.

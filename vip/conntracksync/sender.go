@@ -190,6 +190,9 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 		s.queueSpreadCopy(f, now)
 		return
 	}
+	if s.Edge.WithholdsCopy(f.Key) {
+		return
+	}
 	// The timeout of an established TCP flow can be misleadingly short. While data is unacknowledged, the kernel lowers it to five minutes,
 	// and restores the long timeout afterwards. A copy that was made in between would expire while the connection is idle. So raise a timeout
 	// of about five minutes or more to at least a day.

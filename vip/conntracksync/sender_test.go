@@ -29,7 +29,10 @@ type sweepLab struct {
 	ownsVIP bool
 
 	hasJustHandedOver bool
+	withheld          conntrack.Key
 }
+
+func (l *sweepLab) WithholdsCopy(key conntrack.Key) bool { return key == l.withheld }
 
 func (*sweepLab) Addresses() []netip.Addr { return []netip.Addr{flowFrom(0).Service.Addr()} }
 

@@ -1,6 +1,7 @@
 package conntracksync
 
 import (
+	"errors"
 	"slices"
 	"testing"
 
@@ -50,5 +51,19 @@ func TestAFlowToARemovedPodIsNotCopied(t *testing.T) {
 	owner.copyTo(standby, fixedOwner{removedBackend: f.Backend})
 	if got, found := standby.sender.table.Find(f.Key); found {
 		t.Errorf("the standby has stored %+v", got)
+	}
+}
+
+func TestASnapshotRemovesTheCopyOfAWithheldFlow(t *testing.T) {
+	owner, standby := newSweepLab(t), newSweepLab(t)
+	withheld, ordinary := udpFlowFrom(1), udpFlowFrom(2)
+	owner.withheld = withheld.Key
+	owner.must(errors.Join(owner.sender.table.Add(withheld), owner.sender.table.Add(ordinary), standby.sender.table.Add(withheld)))
+	owner.copyTo(standby, fixedOwner{})
+	if got, found := standby.sender.table.Find(withheld.Key); found {
+		t.Errorf("the standby has kept %+v", got)
+	}
+	if _, found := standby.sender.table.Find(ordinary.Key); !found {
+		t.Error("the standby has no copy of the other flow")
 	}
 }

@@ -181,6 +181,7 @@ func (p *hostProcess) Members() map[string]netip.Addr {
 
 func (p *hostProcess) Addresses() []netip.Addr                   { return slices.Clone(p.Shared) }
 func (p *hostProcess) IgnoresCopy(conntrack.Flow) bool           { return false }
+func (*hostProcess) WithholdsCopy(conntrack.Key) bool            { return false }
 func (*hostProcess) Owner(netip.Addr) (string, bool)             { return "", false }
 func (*hostProcess) Keys() [][]byte                              { return [][]byte{bytes.Repeat([]byte{1}, 32)} }
 func (*hostProcess) Bindings() ([]conntrack.Flow, error)         { return nil, nil }

@@ -156,6 +156,17 @@ func testUDPClientsBehindAStandby(t *testing.T, proxy *viplab.Proxy) {
 	moveTo(a, 0)
 	lab.awaitCopies(t, b, services)
 	requireResponses("after the owner has sent its flows")
+
+	// In a rolling upgrade, the process that takes the address is not the one that sees it leave.
+	moveTo(b, len(flows))
+	lab.awaitCopies(t, a, services)
+	netns.Eventually(t, viplab.WaitTimeout, "a has no copies of these flows", func() bool { return a.CountTracked(t, flows) == 0 })
+	b.StopVIP(t)
+	b.StartVIP(t)
+	lab.AwaitSettled(t)
+	moveTo(a, 0)
+	lab.awaitCopies(t, b, services)
+	requireResponses("after a restart of their router's VIP process")
 }
 
 // A former owner still has the address while it drains, so its own clients depend on its rules.
