@@ -15,7 +15,7 @@ const maxFlowsBehind = 16384
 // While another host has the service's address, this host must not translate them, or the replies would be lost on their way back.
 // So it neither accepts nor sends their copies. A copy that it had sent would return after a restart, when this set is empty.
 //
-// A flow that a local program has answered looks the same. The set holds flows instead of clients, so that this mistake costs one copy.
+// A flow that a local program answers during a takeover looks the same. The set holds flows, so that its client's other flows keep copies.
 // The zero value is ready for use.
 type flowsBehind struct {
 	mu   sync.Mutex

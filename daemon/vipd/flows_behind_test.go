@@ -35,7 +35,7 @@ func TestOnlyAnAnsweredUntranslatedFlowIsBehindTheHost(t *testing.T) {
 	}
 }
 
-// A program such as dnsmasq may have answered an external client just before a service took its port.
+// A program such as dnsmasq may have answered an external client during a takeover.
 func TestTheOtherFlowsOfAClientKeepTheirCopies(t *testing.T) {
 	var behind flowsBehind
 	behind.learnFrom(answeredUDPFlow(4000))

@@ -46,8 +46,14 @@ func (s *services) maintainFlows(ctx context.Context) error {
 			// A takeover alone must keep the copies for a service that this host has yet to learn of.
 			return (servicesChanged && state.isStale(f)) || state.bypassesServiceHere(f, local.contains)
 		}
+		beforeDelete := func(f conntrack.Flow) {
+			// On an address that this host has not just taken, any reply came from a local program, such as the stream process.
+			if mayBeTakeover := addressesChanged || s.hasOtherAddresses.Load(); mayBeTakeover || !local.contains(f.Service.Addr()) {
+				s.flowsBehind.learnFrom(f)
+			}
+		}
 		began := time.Now()
-		if err := s.deleteFlows(isStale); err != nil {
+		if err := s.deleteFlows(isStale, beforeDelete); err != nil {
 			s.log.Warn("UDP flows may stay with pods that were removed", "err", err)
 		}
 		select {
@@ -96,7 +102,7 @@ func (s *services) runFlowReplicator(ctx context.Context) {
 	}
 }
 
-func (s *services) deleteFlows(isStale func(*serviceState, conntrack.Flow) bool) error {
+func (s *services) deleteFlows(isStale func(*serviceState, conntrack.Flow) bool, beforeDelete func(conntrack.Flow)) error {
 	table, err := conntrack.Open()
 	if err != nil {
 		return err
@@ -113,7 +119,7 @@ func (s *services) deleteFlows(isStale func(*serviceState, conntrack.Flow) bool)
 		if !isStale(s.appliedState.Load(), f) {
 			return false
 		}
-		s.flowsBehind.learnFrom(f)
+		beforeDelete(f)
 		return true
 	})
 }

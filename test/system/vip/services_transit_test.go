@@ -199,6 +199,37 @@ func testUDPClientBeforeItsService(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
+// The socket stands in for the stream process, and answers only before the change. That makes the flow look like one from behind the host.
+func testUDPClientOfALocalProgram(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	lab.NewPods(t, 50)
+	lab.Start(t)
+	service := viplab.Service(model.UDP, pool4, 5000, 50)
+	other := viplab.Service(model.TCP, pool4, 5001, 50) // hosts copy flows only once the kernel forwards a service
+	lab.Serve(t, other, forward.Service{Key: service.Key, Local: true})
+	lab.MoveAllVIPs(t, a)
+	var socket *net.UDPConn
+	err := a.Namespace.Do(func() (err error) {
+		socket, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(service.Address))
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = socket.Close() })
+	go func() {
+		if _, from, err := socket.ReadFrom(make([]byte, 64)); err == nil {
+			_, _ = socket.WriteTo(fmt.Appendln(nil, service.Address, from), from) // the client reports a missing reply
+		}
+	}()
+	flow := connect(t, lab.Client, anySource, service)
+
+	lab.Serve(t, other, service)
+	netns.Eventually(t, viplab.WaitTimeout, "the flow reaches a pod, and b has its copy", func() bool {
+		return flow.RoundTrip(t.Context()) == nil && service.HasPeer(flow.Pod) && b.CountTracked(t, []*viplab.Flow{flow}) == 1
+	})
+}
+
 // greetOnAllAddresses answers TCP in the format of a pod. Its UDP socket is silent, and only prevents ICMP errors.
 func greetOnAllAddresses(t *testing.T, host *netns.Namespace, port int) {
 	var tcp *net.TCPListener

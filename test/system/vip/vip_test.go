@@ -93,6 +93,7 @@ func TestVIP(t *testing.T) {
 		{"services: a UDP client after a partition", testUDPClientOnAStandbyAfterAPartition},
 		{"services: a UDP client behind a standby", testUDPClientsBehindAStandby},
 		{"services: a UDP client before its service", testUDPClientBeforeItsService},
+		{"services: a UDP client of a local program", testUDPClientOfALocalProgram},
 		{"services: a pool on a second interface", testHandoverOverSecondInterface},
 		{"services: a second port on the network", testSecondPortOfTheOwner},
 		{"services: guests of a bridge", testGuestsOnBridge},
