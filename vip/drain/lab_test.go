@@ -101,6 +101,9 @@ func (e *edge) mustDo(f func() error) {
 	}
 }
 
+// Tests count forwarded packets, so an idle connection must send none. By default, Go probes it every 15 s.
+const noKeepAlive = -1
+
 // startServer starts a TCP server in the place of nginx. It greets each client with the host's name, and then echoes the client's data.
 func (e *edge) startServer() { e.listen(fmt.Sprintf(":%d", port)) }
 
@@ -108,7 +111,7 @@ func (e *edge) listen(address string) {
 	e.t.Helper()
 	var listener net.Listener
 	e.mustDo(func() (err error) {
-		listener, err = net.Listen("tcp", address)
+		listener, err = (&net.ListenConfig{KeepAlive: noKeepAlive}).Listen(e.t.Context(), "tcp", address)
 		return err
 	})
 	var running sync.WaitGroup
@@ -266,7 +269,7 @@ func (l *lab) dialFrom(localPort int) (*flow, error) { return l.dialPort(localPo
 func (l *lab) dialPort(localPort int, port uint16) (*flow, error) {
 	var conn net.Conn
 	err := l.client.Do(func() (err error) {
-		dialer := net.Dialer{Timeout: waitTimeout, LocalAddr: &net.TCPAddr{Port: localPort}}
+		dialer := net.Dialer{Timeout: waitTimeout, KeepAlive: noKeepAlive, LocalAddr: &net.TCPAddr{Port: localPort}}
 		conn, err = dialer.DialContext(l.t.Context(), "tcp", netip.AddrPortFrom(l.network.vip, port).String())
 		return err
 	})
