@@ -117,6 +117,7 @@ func testUDPClientOnAStandbyAfterAPartition(t *testing.T, proxy *viplab.Proxy) {
 func testUDPClientsBehindAStandby(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
 	lab.NewPods(t, 50)
+	greetOnAllAddresses(t, b.Namespace, 5000)
 	guest := addClientBehind(t, b, a)
 	guest.AddAddress(t, "eth0", netip.MustParsePrefix("198.51.100.3/24"))
 	shell(t, b.Namespace, "nft 'table ip guests { chain out { type nat hook postrouting priority 110; "+
