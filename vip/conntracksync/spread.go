@@ -54,6 +54,11 @@ type registration struct {
 	updated    time.Time
 }
 
+// The local entry and the copies count down together, until a packet makes the kernel reset the local timeout.
+func (e registration) expiresWith(local conntrack.Flow, now time.Time) bool {
+	return (e.expires.Sub(now) - timeoutOf(local)).Abs() < timeoutTolerance
+}
+
 // find returns false if the NAT source port differs, because the registration then belongs to another connection from the same client port.
 func (r *spreadRegistry) find(f conntrack.Flow) (registration, bool) {
 	r.mu.Lock()
@@ -100,7 +105,6 @@ func withTimeout(f conntrack.Flow, d time.Duration) conntrack.Flow {
 	return f
 }
 
-// The record may come from any host, including this one.
 func (rep *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.Flow) error {
 	now := time.Now()
 	if op == opPut {
@@ -118,15 +122,20 @@ func (rep *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conn
 		}
 		return err
 	}
-	// All other records say that the flow is ending.
-	rep.spreadFlows.markClosing(f, now)
+	return rep.endSpreadFlow(table, op, f, isOpening) // All other records say that the flow is ending.
+}
+
+func isOpening(f conntrack.Flow) bool { return f.State != 0 && f.State < conntrack.Established } // State is 0 for UDP.
+
+// endSpreadFlow spares an entry for which isSuccessor reports that it belongs to a new connection with the same ports.
+func (rep *Replicator) endSpreadFlow(table *conntrack.Table, op byte, f conntrack.Flow, isSuccessor func(conntrack.Flow) bool) error {
+	rep.spreadFlows.markClosing(f, time.Now())
 	rep.spreadFlows.closeMu.Lock()
 	defer rep.spreadFlows.closeMu.Unlock()
 	local, found := table.Find(f.Key)
 	isSameFlow := found && local.HasHeadgateMark && local.Source == f.Source
-	isOpening := local.State != 0 && local.State < conntrack.Established // in the TCP handshake; State is 0 for UDP
-	if !isSameFlow || isOpening {
-		return nil // the entry is gone, or belongs to a new connection from the same client port
+	if !isSameFlow || isSuccessor(local) {
+		return nil
 	}
 	switch op {
 	case opDelete:
@@ -208,7 +217,12 @@ func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 }
 
 func (s *sender) endLocalEntry(op byte, f conntrack.Flow) {
-	if err := s.applySpreadRecord(s.table, op, f); err != nil {
+	// This kernel has seen the end itself. So an established entry is a new connection's, unless a copy has replaced it meanwhile.
+	registered, _ := s.spreadFlows.find(f)
+	isSuccessor := func(local conntrack.Flow) bool {
+		return isOpening(local) || (local.State == conntrack.Established && !registered.expiresWith(local, time.Now()))
+	}
+	if err := s.endSpreadFlow(s.table, op, f, isSuccessor); err != nil {
 		s.Log.Debug("a closed connection stays until it expires", "err", err)
 	}
 }
@@ -284,9 +298,7 @@ func (s *sender) renewCopies(f conntrack.Flow, now time.Time) (needsLocalRenewal
 	}
 	copiesTimeLeft := registered.expires.Sub(now)
 	localTimeLeft := timeoutOf(f)
-	// The local entry and the copies count down together, until a packet makes the kernel reset the local timeout.
-	sawNoPacket := (copiesTimeLeft - localTimeLeft).Abs() < timeoutTolerance
-	if registered.closing || sawNoPacket {
+	if sawNoPacket := registered.expiresWith(f, now); registered.closing || sawNoPacket {
 		return false
 	}
 	if copiesTimeLeft <= copyRenewalThreshold(f) {

@@ -1,8 +1,10 @@
 package conntracksync
 
 import (
+	"net/netip"
 	"sync"
 	"testing"
+	"time"
 
 	"headgate/test/kit/netns"
 	"headgate/vip/conntrack"
@@ -43,6 +45,33 @@ func TestFINsFromTwoHostsEndAConnection(t *testing.T) {
 		receivers.Wait()
 		if kernelEntry, found := tables[0].Find(f.Key); !found || kernelEntry.IsOpen() {
 			t.Fatalf("after both FINs the entry is %+v", kernelEntry)
+		}
+	}
+}
+
+// spreadWithHome makes the lab's address a spread one, whose source ports all belong to that host.
+func (l *sweepLab) spreadWithHome(host string) {
+	l.sender.IsSpread = func(netip.Addr) bool { return true }
+	l.sender.HomeOfPort = func(uint16) string { return host }
+}
+
+// Events are read in batches. By then, a client that has reset its connection may have a new one from the same port.
+func TestTheEndOfAConnectionSparesItsSuccessor(t *testing.T) {
+	for _, home := range []string{"owner", "other"} {
+		l := newSweepLab(t)
+		l.spreadWithHome(home)
+		l.link.host, l.link.inSync = "other", true
+		reconnected, copiedAgain := withTimeout(flowFrom(1), spreadLifetime), withTimeout(flowFrom(2), spreadLifetime)
+		for _, f := range []conntrack.Flow{reconnected, copiedAgain} {
+			l.must(l.sender.applySpreadRecord(l.sender.table, opPut, f))
+		}
+		l.must(l.sender.table.Renew(withTimeout(reconnected, unacknowledgedTimeout))) // as the packets of a new connection do
+		for f, wantOpen := range map[conntrack.Flow]bool{reconnected: true, copiedAgain: false} {
+			f.State = conntrack.Reset
+			l.sender.handleEvent(conntrack.Closed, f, time.Now())
+			if local, found := l.sender.table.Find(f.Key); (found && local.IsOpen()) != wantOpen {
+				t.Errorf("with the home %s, client port %d has the entry %+v", home, f.Client.Port(), local)
+			}
 		}
 	}
 }
