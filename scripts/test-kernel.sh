@@ -15,6 +15,7 @@ suite=(
   vip/conntrack .
   vip/conntracksync .
   test/system/rehash '^TestConnectionsSurvive$/^two_subnets|AtABoundListener|Retired'
+  test/system/absence '/one_of_two_is_cut|the_owner_is_cut'
   vip/addr .
   vip/arp .
   vip/ndp .

@@ -74,7 +74,8 @@ func loadPiece() piece {
 func vipPiece() piece {
 	return piece{name: "vip", stages: []stage{
 		labStage("routers and the kernel", 2,
-			slices.Concat(testJobs("test/system/bgp test/system/dsr test/system/rehash"), raced(testJobs(kernelUnitTests)...))...),
+			slices.Concat(testJobs("test/system/bgp test/system/dsr test/system/rehash test/system/absence"),
+				raced(testJobs(kernelUnitTests)...))...),
 		// These suites use the real heartbeat intervals, so a busier stage would cause spurious failovers.
 		labStage("failover", 2, append(testJobs("test/system/vip test/system/demo"), raced(job{pkg: "test/system/heartbeat"})...)...),
 	}}

@@ -78,9 +78,12 @@ type Replicator struct {
 	resendBindings atomic.Bool   // all session affinity bindings must be sent again
 	rehashed       atomic.Bool   // a purge is due
 	spreadFlows    spreadRegistry
+	history        history
+	createdAt      time.Time
 
 	mu              sync.Mutex                       // guards the fields below
 	links           map[string]*link                 // outgoing connections, by host name
+	newestReceivers map[string]*receiver             // the latest incoming connection of each host
 	pendingBindings map[conntrack.Key]netip.AddrPort // received, but not yet written to the kernel
 }
 
@@ -94,6 +97,7 @@ func New(c Config) *Replicator {
 	}
 	return &Replicator{
 		Config: c, flush: make(chan struct{}, 1), tookOver: make(chan struct{}, 1), connected: make(chan struct{}, 1), links: map[string]*link{},
+		newestReceivers: map[string]*receiver{}, createdAt: time.Now(),
 	}
 }
 
@@ -212,7 +216,7 @@ func (rep *Replicator) reconcileLinks(ctx context.Context, running *sync.WaitGro
 		linkCtx, stop := context.WithCancel(ctx)
 		l := &link{
 			Config: rep.Config, host: host, address: netip.AddrPortFrom(address, rep.Listen.Port()), stop: stop,
-			wake: make(chan struct{}, 1), connected: rep.connected, lastAck: time.Now(),
+			wake: make(chan struct{}, 1), connected: rep.connected, history: &rep.history, lastAck: time.Now(),
 		}
 		rep.links[host] = l
 		running.Go(func() { l.run(linkCtx) })

@@ -34,10 +34,12 @@ type link struct {
 	stop      func()
 	wake      chan struct{}   // capacity 1; signals that queue has data
 	connected chan<- struct{} // wakes the goroutine that sends the flows, after needsSnapshot has been set
+	history   *history
 
 	mu              sync.Mutex  // guards the fields below
 	abortConnection func(error) // closes the connection; nil while disconnected
 	needsSnapshot   bool        // the connection is new, and the other host must be sent all flows
+	hasSnapshot     bool        // the sender has begun this connection's first snapshot
 	inSync          bool        // the other host has acknowledged a snapshot
 	queue           []byte
 	lastAck         time.Time
@@ -75,6 +77,15 @@ func (l *link) send(records []byte) {
 	})
 }
 
+// sendSnapshot skips a connection that waits for its own first snapshot. Both sides take the first opEnd to mean that nothing is missing.
+func (l *link) sendSnapshot(records []byte) {
+	var isReady bool
+	l.withLock(func() { isReady = l.hasSnapshot })
+	if isReady {
+		l.send(records)
+	}
+}
+
 // restart ends the connection, so that the next one asks for a snapshot again.
 func (l *link) restart(cause error) {
 	l.withLock(func() {
@@ -89,9 +100,12 @@ func (l *link) run(ctx context.Context) {
 		err := l.runConnection(ctx)
 		wait := retryInterval
 		l.withLock(func() {
+			if l.inSync {
+				l.history.noteLoss(l.host, time.Now())
+			}
 			l.abortConnection = nil
 			l.queue = nil
-			l.needsSnapshot = false
+			l.needsSnapshot, l.hasSnapshot = false, false
 			l.inSync = false
 			l.err = err
 		})
@@ -163,6 +177,9 @@ func (l *link) readAcks(conn net.Conn) error {
 			}
 			if ack[0] == opEnd { // An acknowledgement echoes a record's operation, and opEnd is the last record of a snapshot.
 				l.inSync = true
+			}
+			if l.inSync {
+				l.history.noteAck(l.host, l.lastAck)
 			}
 		})
 		if first {

@@ -48,6 +48,6 @@ func (s *sender) needsPurge(f conntrack.Flow) bool {
 	return f.State == conntrack.Reset || (f.State == conntrack.TimeWait && !f.IsRetired) || s.hasSourcePortOfOtherHome(f)
 }
 
-func (s *sender) hasSourcePortOfOtherHome(f conntrack.Flow) bool {
-	return f.Movable() && s.IsSpread(f.Service.Addr()) && s.HomeOfPort(f.Source.Port()) != s.Host
+func (c *Config) hasSourcePortOfOtherHome(f conntrack.Flow) bool {
+	return f.Movable() && c.IsSpread(f.Service.Addr()) && c.HomeOfPort(f.Source.Port()) != c.Host
 }

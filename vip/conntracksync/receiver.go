@@ -76,14 +76,17 @@ func (rep *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, hos
 	}
 	defer table.Close()
 	conn := tls.Server(tcpConn, config)
-	r := receiver{Replicator: rep, senderHost: host, table: table}
+	r := receiver{Replicator: rep, senderHost: host, table: table, kernelTimeout: establishedTimeout()}
 	input := bufio.NewReader(conn)
 	lastAck := time.Now()
 	_ = conn.SetDeadline(lastAck.Add(idleTimeout)) // on a closed connection, the next read fails too
 	var record [recordBytes]byte
-	for {
+	for isFirst := true; ; isFirst = false {
 		if _, err := io.ReadFull(input, record[:]); err != nil {
 			return err
+		}
+		if isFirst { // The first read has authenticated the sender.
+			r.supersedeOlderConnections()
 		}
 		op, f := parseRecord(&record)
 		if err := r.applyRecord(op, f); err != nil {
@@ -113,6 +116,10 @@ type receiver struct {
 	*Replicator
 	senderHost string
 	table      *conntrack.Table
+	// kernelTimeout is how long this host's kernel tracks an idle connection.
+	kernelTimeout time.Duration
+	// hasFirstSnapshot is set once a snapshot has ended on this connection.
+	hasFirstSnapshot bool
 	// These maps describe the snapshot that is being received, and are nil between snapshots.
 	ownedAtSnapshotStart map[netip.Addr]bool    // for each covered address, whether the sender owned it when the snapshot began
 	snapshotFlows        map[conntrack.Key]bool // the flows that the snapshot has listed so far
@@ -124,9 +131,15 @@ func (r *receiver) senderOwnsAddress(f conntrack.Flow) bool {
 }
 
 // Only the owner of a service address may replace or delete its entries. Other hosts may only add entries, because a host that was
-// partitioned can have outdated flows.
+// partitioned can have outdated flows. The exception is opMissedEnd, which rests on a packet that its sender has seen.
 func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
-	if op == opPut && r.Edge.IgnoresCopy(f) {
+	switch {
+	case op == opPut && (r.Edge.IgnoresCopy(f) || !r.admitsCopy(f)):
+		return nil
+	case op == opMissedEnd:
+		return r.applyMissedEnd(f)
+	case op == opMissedStart:
+		r.history.forgetIf(f, event.isEnd)
 		return nil
 	}
 	// opCover and opBind change no conntrack entry, so they are handled below for every kind of address.
@@ -159,6 +172,7 @@ func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 			return r.table.DeleteCopy(f.Key)
 		}
 	case opEnd:
+		r.hasFirstSnapshot = true
 		// The snapshot is complete, so a local flow that it did not list has ended. Delete such a flow if the sender owned its address at the
 		// start of the snapshot, and still does. A snapshot never lists the flows that cannot move between hosts, so those must stay.
 		ownedAtStart := r.ownedAtSnapshotStart

@@ -51,6 +51,7 @@ type sender struct {
 	// A sweep normally lists only the flows that have seen no FIN. This flag makes the next sweep list half-closed flows too. It is set
 	// when such flows may not have been sent.
 	listHalfClosed bool
+	historyIsFull  bool // as of the last sweep
 }
 
 type pendingFlow struct {
@@ -147,6 +148,7 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 }
 
 func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
+	s.updateHistory(change, f, now)
 	switch {
 	case s.IsSpread(f.Service.Addr()):
 		s.handleSpreadEvent(change, f, now)
@@ -221,7 +223,7 @@ func (s *sender) takeLinksNeedingSnapshot() (links []*link) {
 		l.withLock(func() {
 			if l.needsSnapshot {
 				links = append(links, l)
-				l.needsSnapshot = false
+				l.needsSnapshot, l.hasSnapshot = false, true
 			}
 		})
 	})
@@ -235,6 +237,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 		return
 	}
 	s.sweepAt = now.Add(sweepInterval)
+	defer s.pruneHistory(now)
 	// A new link may be the end of a partition, and the other host's flows may still be on their way here. So its snapshot covers no address,
 	// and deletes nothing. A second snapshot follows.
 	coversAddresses := isSnapshot && len(newLinks) == 0
@@ -259,7 +262,10 @@ func (s *sender) sweepIfDue(now time.Time) {
 	if len(newLinks) > 0 {
 		s.snapshotAt = now.Add(settleDelay)
 	}
-	if err := errors.Join(s.sweep(isForwardedHere, isOwned, now), s.sweepSpread(newLinks, now)); err != nil {
+	err := s.sweep(isForwardedHere, isOwned, now)
+	// This follows the listing, because an owner that removes a stale entry also deletes this host's newer one from the same client port.
+	s.sendMissedEvents(newLinks)
+	if err := errors.Join(err, s.sweepSpread(newLinks, now)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)
 		// An incomplete snapshot would make the receivers delete live flows. Discard it, and try again at the next sweep.
 		s.queuedRecords = nil
@@ -270,7 +276,9 @@ func (s *sender) sweepIfDue(now time.Time) {
 		return
 	}
 	if isSnapshot {
-		s.queuedRecords = appendRecord(s.queuedRecords, opEnd, conntrack.Flow{})
+		snapshot := appendRecord(s.queuedRecords, opEnd, conntrack.Flow{})
+		s.queuedRecords = nil
+		s.eachLink(func(l *link) { l.sendSnapshot(snapshot) })
 	}
 	s.broadcast()
 }

@@ -53,7 +53,7 @@ func flowFrom(port uint16) conntrack.Flow {
 
 func newSweepLab(t *testing.T) *sweepLab {
 	netns.Require(t)
-	connectedLink := &link{abortConnection: func(error) {}} // a link counts as connected if this function is set
+	connectedLink := &link{abortConnection: func(error) {}, hasSnapshot: true} // a link counts as connected if this function is set
 	l := &sweepLab{T: t, link: connectedLink, now: time.Now(), ownsVIP: true}
 	host := netns.New(t)
 	var table *conntrack.Table

@@ -1,10 +1,8 @@
 package conntracksync
 
 import (
-	"maps"
+	"errors"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -35,69 +33,6 @@ const (
 	timeoutTolerance = 3 * time.Second
 )
 
-// spreadRegistry records the spread flows that this host has sent or received, and when their copies expire.
-type spreadRegistry struct {
-	homeFlows atomic.Int64 // the number of open flows whose home is this host, as of the last sweep
-	// closeMu is held between reading and changing the state of a conntrack entry, because two hosts can report the two FINs of a
-	// connection at the same moment.
-	closeMu sync.Mutex
-
-	mu    sync.Mutex // guards flows
-	flows map[conntrack.Key]registration
-}
-
-// registration is what the registry knows about one flow. It is separate from the flow's conntrack entry in the kernel.
-type registration struct {
-	sourcePort uint16    // the NAT source port
-	closing    bool      // the flow is ending; it stays registered, because this host may still have to report a FIN
-	expires    time.Time // when the copies expire
-	updated    time.Time
-}
-
-// The local entry and the copies count down together, until a packet makes the kernel reset the local timeout.
-func (e registration) expiresWith(local conntrack.Flow, now time.Time) bool {
-	return (e.expires.Sub(now) - timeoutOf(local)).Abs() < timeoutTolerance
-}
-
-// find returns false if the NAT source port differs, because the registration then belongs to another connection from the same client port.
-func (r *spreadRegistry) find(f conntrack.Flow) (registration, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	e, found := r.flows[f.Key]
-	return e, found && e.sourcePort == f.Source.Port()
-}
-
-func (r *spreadRegistry) markOpen(f conntrack.Flow, now time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.flows == nil {
-		r.flows = map[conntrack.Key]registration{}
-	}
-	r.flows[f.Key] = registration{sourcePort: f.Source.Port(), expires: now.Add(timeoutOf(f)), updated: now}
-}
-
-func (r *spreadRegistry) markClosing(f conntrack.Flow, now time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if e, found := r.flows[f.Key]; found && e.sourcePort == f.Source.Port() {
-		r.flows[f.Key] = registration{sourcePort: e.sourcePort, closing: true, updated: now}
-	}
-}
-
-// prune spares the flows that were registered too recently to be listed.
-func (r *spreadRegistry) prune(listed map[conntrack.Key]bool, listingStart time.Time) (removedWhileOpen []conntrack.Key) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	maps.DeleteFunc(r.flows, func(k conntrack.Key, e registration) bool {
-		gone := !listed[k] && listingStart.Sub(e.updated) > timeoutTolerance
-		if gone && !e.closing {
-			removedWhileOpen = append(removedWhileOpen, k)
-		}
-		return gone
-	})
-	return removedWhileOpen
-}
-
 func timeoutOf(f conntrack.Flow) time.Duration { return time.Duration(f.TimeoutSeconds) * time.Second }
 
 func withTimeout(f conntrack.Flow, d time.Duration) conntrack.Flow {
@@ -116,13 +51,38 @@ func (rep *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conn
 			return nil
 		}
 		f.Assured = true // Only long-lived UDP flows of a spread address are copied.
-		err := table.Put(f)
+		err := table.Add(f)
+		if errors.Is(err, unix.EEXIST) {
+			if rep.conflictsWithNewerConnection(table, f, now) {
+				return nil
+			}
+			err = table.Put(f)
+		}
 		if err == nil {
 			rep.spreadFlows.markOpen(f, now)
 		}
 		return err
 	}
-	return rep.endSpreadFlow(table, op, f, isOpening) // All other records say that the flow is ending.
+	// All other records say that the flow is ending.
+	if registered, known := rep.spreadFlows.find(f); known && !registered.closing {
+		rep.history.noteEnd(f, event{reportedEnd, now, registered.updated})
+	}
+	return rep.endSpreadFlow(table, op, f, isOpening)
+}
+
+// A snapshot may hold a connection whose end no host remembers. If its ports are in use again, it must not replace that entry.
+func (rep *Replicator) conflictsWithNewerConnection(table *conntrack.Table, f conntrack.Flow, now time.Time) bool {
+	if f.Protocol != unix.IPPROTO_TCP || timeoutOf(f) >= spreadLifetime {
+		return false
+	}
+	copiedAt := now.Add(timeoutOf(f) - spreadLifetime)
+	replies := conntrack.Key{Protocol: f.Protocol, Client: f.Backend, Service: f.Source}
+	return slices.ContainsFunc([]conntrack.Key{f.Key, replies}, func(key conntrack.Key) bool {
+		local, _ := table.Find(key)
+		registered, known := rep.spreadFlows.find(local)
+		isOtherConnection := known && !registered.closing && idOf(local) != idOf(f)
+		return isOtherConnection && registered.lastSignOfLife().After(copiedAt)
+	})
 }
 
 func isOpening(f conntrack.Flow) bool { return f.State != 0 && f.State < conntrack.Established } // State is 0 for UDP.
@@ -133,7 +93,7 @@ func (rep *Replicator) endSpreadFlow(table *conntrack.Table, op byte, f conntrac
 	rep.spreadFlows.closeMu.Lock()
 	defer rep.spreadFlows.closeMu.Unlock()
 	local, found := table.Find(f.Key)
-	isSameFlow := found && local.HasHeadgateMark && local.Source == f.Source
+	isSameFlow := found && local.HasHeadgateMark && local.Source == f.Source && local.Backend == f.Backend
 	if !isSameFlow || isSuccessor(local) {
 		return nil
 	}
@@ -196,6 +156,8 @@ func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 	if f.IsOpen() { // Only one side has sent its FIN.
 		op = opFIN
 	}
+	registered, _ := s.spreadFlows.find(f)
+	s.history.noteEnd(f, event{witnessedEnd, now, registered.updated})
 	s.broadcast() // Send the queued records first, because a copy of this flow may be among them.
 	handedOver := false
 	s.eachLink(func(l *link) {
@@ -236,6 +198,7 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 	var toRenew []conntrack.Flow
 	listed := map[conntrack.Key]bool{}
 	homeFlows := int64(0)
+	kernelTimeout := establishedTimeout()
 	err := s.table.List(conntrack.Mark|conntrack.Active, func(f conntrack.Flow) {
 		if _, isTooYoungToSend := s.pending[f.Key]; isTooYoungToSend {
 			return
@@ -248,7 +211,7 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 			homeFlows++
 		}
 		listedAt := time.Now()
-		needsLocalRenewal := s.renewCopies(f, listedAt)
+		needsLocalRenewal := s.renewCopies(f, listedAt, kernelTimeout)
 		// Use the copies' remaining time both for the local entry and for the snapshot, so that all entries expire together.
 		if registered, known := s.spreadFlows.find(f); known && !registered.closing {
 			f = withTimeout(f, registered.expires.Sub(listedAt))
@@ -287,13 +250,14 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 
 // renewCopies sends a flow again if its copies are missing or would expire too soon. It does not change the local entry. The result says
 // whether the caller must set that entry's timeout to match the copies.
-func (s *sender) renewCopies(f conntrack.Flow, now time.Time) (needsLocalRenewal bool) {
+func (s *sender) renewCopies(f conntrack.Flow, now time.Time, kernelTimeout time.Duration) (needsLocalRenewal bool) {
 	registered, isRegistered := s.spreadFlows.find(f)
 	if !isRegistered {
 		if s.isUnusedCopyFromBeforeRestart(f) {
 			return false // Its connection may have ended since, so it must not be sent to the other hosts.
 		}
 		s.queueSpreadCopy(f, now)
+		s.spreadFlows.noteLastUse(f, now.Add(-minIdleTime(f, spreadLifetime, kernelTimeout)))
 		return true
 	}
 	copiesTimeLeft := registered.expires.Sub(now)

@@ -75,3 +75,20 @@ func TestTheEndOfAConnectionSparesItsSuccessor(t *testing.T) {
 		}
 	}
 }
+
+func TestACopyReplacesOnlyOlderConnections(t *testing.T) {
+	sameClientPort, sameSourcePort := flowFrom(1), flowFrom(2)
+	sameClientPort.Backend = netip.MustParseAddrPort("192.0.2.3:8080")
+	sameSourcePort.Source = flowFrom(1).Source
+	for _, rival := range []conntrack.Flow{sameClientPort, sameSourcePort} {
+		for age, wantReplaced := range map[time.Duration]bool{0: true, time.Minute: true, 2 * time.Hour: false} {
+			l := newSweepLab(t)
+			table := l.sender.table
+			l.must(l.sender.applySpreadRecord(table, opPut, withTimeout(flowFrom(1), spreadLifetime-time.Hour)))
+			l.must(l.sender.applySpreadRecord(table, opPut, withTimeout(rival, spreadLifetime-age)))
+			if local, _ := table.Find(rival.Key); (idOf(local) == idOf(rival)) != wantReplaced {
+				t.Errorf("after the copy %+v with the age %s, the entry is %+v", rival, age, local)
+			}
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"net/netip"
+	"time"
 
 	"headgate/internal/pinnedkey"
 	"headgate/vip/conntrack"
@@ -26,6 +27,11 @@ const (
 	// that the connection has ended.
 	opFIN    = 'F'
 	opClosed = 'X'
+	// opMissedEnd and opMissedStart report the end and the handshake of a TCP connection to a host that was absent. In place of the timeout,
+	// opMissedEnd has the milliseconds since the end. On a spread address, releases up to 0.6 take both for a sign that the flow is closing,
+	// but leave its entry alone.
+	opMissedEnd   = 'M'
+	opMissedStart = 'S'
 	// opBind carries a session affinity entry, which ties a client IP to a backend. The client port is 0.
 	opBind = 'B'
 	// A snapshot lists all flows of some service addresses. It consists of one opCover for each of these addresses, one opPut for each flow,
@@ -57,6 +63,15 @@ func parseRecord(b *[recordBytes]byte) (op byte, f conntrack.Flow) {
 		*address = netip.AddrPortFrom(ip, port)
 	}
 	return b[0], f
+}
+
+func appendMissedEnd(b []byte, f conntrack.Flow, age time.Duration) []byte {
+	f.TimeoutSeconds = uint32(max(age, 0).Milliseconds())
+	return appendRecord(b, opMissedEnd, f)
+}
+
+func ageOfMissedEnd(f conntrack.Flow) time.Duration {
+	return time.Duration(f.TimeoutSeconds) * time.Millisecond
 }
 
 var errKeyMismatch = errors.New("the other host has another gossip key")

@@ -105,6 +105,18 @@ func (h *Host) CountTracked(t testing.TB, flows []*Flow) (n int) {
 	return n
 }
 
+// CountOpen is like CountTracked, but leaves out the connections that the host knows to have ended.
+func (h *Host) CountOpen(t testing.TB, flows []*Flow) (n int) {
+	t.Helper()
+	tracked := h.trackedFlows(t)
+	for _, f := range flows {
+		if entry, found := tracked[f.key()]; found && entry.IsOpen() {
+			n++
+		}
+	}
+	return n
+}
+
 // TimeLeft returns how long the host's kernel will track a flow without further packets.
 func (h *Host) TimeLeft(t testing.TB, f *Flow) time.Duration {
 	t.Helper()

@@ -1,0 +1,159 @@
+package conntracksync
+
+import (
+	"errors"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/vip/conntrack"
+)
+
+// A host that is cut off or stopped keeps the entries of the TCP connections that end meanwhile. They would lead a new connection from the
+// same client port to the old pod, and the host's snapshot would give them back to all others. So the hosts catch up when it returns:
+//
+//  1. Each host sends the ends that it has seen meanwhile. The receivers remove their entries, unless the connection has begun again.
+//  2. Until two hosts have caught up with each other, neither accepts the other's copy of a connection that it knows to have ended.
+//  3. Each host also lists the connections that have begun meanwhile, which exempts them from that refusal.
+//
+// Only a FIN or a reset counts as an end. A missing entry proves nothing, because its host may have rebooted.
+
+// updateHistory must see an event before the other handlers, which forget whether the connection has copies.
+func (s *sender) updateHistory(change conntrack.Change, f conntrack.Flow, now time.Time) {
+	if f.Protocol != unix.IPPROTO_TCP || !f.Movable() {
+		return
+	}
+	switch {
+	case change == conntrack.Opened:
+		s.history.noteHandshake(f, now)
+	case change == conntrack.Destroyed:
+		s.history.forgetIf(f, event.isHandshake)
+	case s.IsSpread(f.Service.Addr()):
+		if _, hasCopies := s.spreadFlows.find(f); !hasCopies {
+			s.history.noteEndWithoutCopies(f, now)
+		}
+	case change == conntrack.Closed && f.Assured: // A refused connection is not assured.
+		s.noteEndAtOwner(f, now)
+	}
+}
+
+func (s *sender) noteEndAtOwner(f conntrack.Flow, now time.Time) {
+	if _, isTooYoungToSend := s.pending[f.Key]; isTooYoungToSend {
+		s.history.noteEndWithoutCopies(f, now)
+		return
+	}
+	end := event{kind: witnessedEnd, at: now}
+	if _, wasSent := s.copyExpiry[f.Key]; !wasSent && s.inherited.takeoverUntil.IsZero() {
+		end.knownSince = now // Probably a reset has followed the FINs of a short connection.
+	}
+	s.history.noteEnd(f, end)
+}
+
+// sendMissedEvents must precede the snapshot, because the entry of an ended connection can be in the way of a copy.
+func (s *sender) sendMissedEvents(newLinks []*link) {
+	var allEnds []byte
+	for _, l := range newLinks {
+		ends, handshakes := s.history.noteReturn(l.host, time.Now())
+		l.send(handshakes)
+		if len(ends) > len(allEnds) { // The ends of a longer absence include those of a shorter one.
+			allEnds = ends
+		}
+	}
+	// All hosts get the ends, because a returning host sends them its stale entries too.
+	if len(allEnds) > 0 {
+		s.eachLink(func(l *link) { l.send(allEnds) })
+	}
+}
+
+func (s *sender) pruneHistory(now time.Time) {
+	wasFull := s.history.prune(now)
+	if wasFull && !s.historyIsFull {
+		s.Log.Warn("too many connections end to remember them all, so a host that is cut off may keep some of them until they expire")
+	}
+	s.historyIsFull = wasFull
+}
+
+// admitsCopy decides whether a received copy is of a connection that has ended, or of a new one with the same addresses.
+func (r *receiver) admitsCopy(f conntrack.Flow) bool {
+	if !r.history.hasEnded(f) {
+		return true
+	}
+	if !r.hasCaughtUp() {
+		return false
+	}
+	if r.IsSpread(f.Service.Addr()) {
+		r.history.noteHandshake(f, time.Now())
+	} else { // An owner repeats its flows in snapshots, so its copy does not date the connection.
+		r.history.forgetIf(f, event.isEnd)
+	}
+	return true
+}
+
+// After a short fault, the connection from before it can still deliver its last records.
+func (r *receiver) supersedeOlderConnections() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.newestReceivers[r.senderHost] = r
+}
+
+// hasCaughtUp reports whether the other host knew of all ends in this host's history when it sent the current record.
+func (r *receiver) hasCaughtUp() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	isCurrent := r.newestReceivers[r.senderHost] == r
+	l := r.links[r.senderHost]
+	return isCurrent && r.hasFirstSnapshot && l != nil && l.status().InSync
+}
+
+func (r *receiver) applyMissedEnd(f conntrack.Flow) error {
+	now := time.Now()
+	endedAt := now.Add(-ageOfMissedEnd(f))
+	if r.history.hasEnded(f) || r.history.hasBegunAgain(f, r.senderHost, endedAt) {
+		return nil
+	}
+	r.spreadFlows.closeMu.Lock()
+	defer r.spreadFlows.closeMu.Unlock()
+	local, found := r.table.Find(f.Key)
+	isSameFlow := found && local.HasHeadgateMark && idOf(local) == idOf(f)
+	if isSameFlow && r.lastUseOfUnknownFlow(local, endedAt).After(endedAt) {
+		return nil
+	}
+	r.history.noteEnd(f, event{reportedEnd, now, now})
+	if !isSameFlow {
+		return nil
+	}
+	r.spreadFlows.markClosing(f, now)
+	if local.State != conntrack.Established { // This host has seen a new SYN, or a FIN.
+		return nil
+	}
+	isHome := r.IsSpread(f.Service.Addr()) && !r.hasSourcePortOfOtherHome(f)
+	if isHome { // The other hosts may have left a half-closed connection to this entry.
+		return errors.Join(r.table.RecordClose(local), r.table.Retire(f.Key))
+	}
+	return r.table.Delete(f.Key)
+}
+
+// lastUseOfUnknownFlow stands in for the time of a handshake that this process may not have seen, because it has restarted since. It
+// returns zero for other flows.
+func (r *receiver) lastUseOfUnknownFlow(local conntrack.Flow, endedAt time.Time) time.Time {
+	if r.IsSpread(local.Service.Addr()) {
+		registered, _ := r.spreadFlows.find(local)
+		return registered.lastUseWhenFound
+	}
+	if _, isForwardedHere := r.Edge.Owner(local.Service.Addr()); isForwardedHere && endedAt.Before(r.createdAt) {
+		return time.Now().Add(-minIdleTime(local, r.kernelTimeout))
+	}
+	return time.Time{}
+}
+
+// minIdleTime tells from a TCP entry's timeout for how long it has at least been unused. The timeout counts down from
+// unacknowledgedTimeout, or from one of the given values.
+func minIdleTime(f conntrack.Flow, fullTimeouts ...time.Duration) time.Duration {
+	idle := maxAbsence
+	for _, full := range append(fullTimeouts, unacknowledgedTimeout) {
+		if full >= timeoutOf(f) {
+			idle = min(idle, full-timeoutOf(f))
+		}
+	}
+	return idle
+}
