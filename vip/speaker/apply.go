@@ -223,7 +223,7 @@ func (m *machine) delaysShutdown(vip *vipState, now time.Time) bool {
 	if vip.state != Active {
 		return vip.routersMayStillSend(now) // BGP routers may not have processed its withdrawal yet.
 	}
-	if vip.handover.successor() != "" {
+	if vip.handover.successor() != "" || vip.handover.isPostponed {
 		return true
 	}
 	// If another host can serve the VIP, wait until this host has withdrawn its route.

@@ -136,7 +136,10 @@ func (m *machine) chooseNextOwner(vip *vipState, now time.Time) election.Host {
 
 func (m *machine) updateOffer(vip *vipState, now time.Time) {
 	successor := m.chooseNextOwner(vip, now)
+	vip.handover.isPostponed = vip.handover.successor() != successor && m.isCatchingUp(successor, now)
 	switch {
+	case vip.handover.isPostponed:
+		vip.handover.withdrawOffer()
 	case successor == m.Host || successor == "":
 		vip.handover.withdrawOffer()
 		if vip.releasedByAdmin {
@@ -150,6 +153,12 @@ func (m *machine) updateOffer(vip *vipState, now time.Time) {
 		vip.handover.skipSuccessor(now)
 		m.updateOffer(vip, now) // choose again without the skipped host
 	}
+}
+
+// isCatchingUp reports whether a member has just returned, and would break the forwarded flows of which it has no copies yet.
+func (m *machine) isCatchingUp(host election.Host, now time.Time) bool {
+	peer := m.members[host]
+	return peer != nil && m.FlowsCopiedTo != nil && now.Sub(peer.aliveChangedAt) < flowCopyTimeout && !m.FlowsCopiedTo(host)
 }
 
 func (m *machine) giveUp(vip *vipState, now time.Time, change stateChange) {

@@ -11,6 +11,7 @@ import (
 // handover is an owner's attempt to pass the VIP on. There is at most one offer, and an evacuation withdraws an ordinary one.
 type handover struct {
 	offer           offer
+	isPostponed     bool                        // the offer waits until the successor has this host's flows
 	noOfferUntil    map[election.Host]time.Time // for the hosts that have ignored an offer
 	moveTarget      election.Host               // as ordered by the administrator
 	moveRequestedAt time.Time
@@ -81,6 +82,7 @@ func (h *handover) isEvacuating() bool { return h.evacuation.proxyUnready.isRunn
 func (h *handover) keepEvacuating(now time.Time) {
 	if !h.isEvacuating() {
 		h.evacuation.proxyUnready.keepRunning(now)
+		h.isPostponed = false
 		h.withdrawOffer()
 	}
 }

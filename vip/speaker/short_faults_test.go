@@ -277,6 +277,33 @@ func TestTheClientsReturnOnlyAfterTheirFlows(t *testing.T) {
 	}
 }
 
+func TestAPlannedMoveWaitsUntilAReturningHostHasTheFlows(t *testing.T) {
+	for name, begin := range map[string]func(sim *simulation, owner, standby *simHost){
+		"a move": func(sim *simulation, owner, standby *simHost) {
+			if err := owner.machine.move(owner.clock(), sim.vips[0].Name, standby.name); err != nil {
+				sim.fail("%v", err)
+			}
+		},
+		"a stop": func(_ *simulation, owner, _ *simHost) { owner.stop() },
+	} {
+		for _, copyTime := range []time.Duration{time.Second, time.Hour} {
+			sim := startGroup(t, 2, newVIP("192.0.2.10", noPreempt))
+			owner := sim.owner()
+			standby := sim.hostAfter(owner)
+			owner.flowCopyTime = copyTime
+			standby.cutOffFor(time.Second)
+			const untilSettled = 500 * time.Millisecond
+			sim.run(untilSettled)
+			begin(sim, owner, standby)
+			owner.step()
+			took := untilSettled + sim.runUntil("the VIP moves", conflictQuiet, sim.ownedBy(standby))
+			if want := min(copyTime, flowCopyTimeout); took < want || took > want+250*time.Millisecond {
+				sim.fail("with %s, the VIP moved %s after the standby's return, want about %s", name, took, want)
+			}
+		}
+	}
+}
+
 func TestAPartitionWithAnOlderReleaseEndsWithOneOwner(t *testing.T) {
 	for seed := range uint64(16) {
 		sim := startGroupWithSeed(t, seed, 2, newVIP("192.0.2.10", noPreempt))

@@ -18,7 +18,8 @@ import (
 //  5. The winner announces the VIP.
 
 const (
-	// flowCopyTimeout limits step 4. After a partition, ARP may need a second until the hosts can connect to each other again.
+	// flowCopyTimeout limits step 4, and the same wait before a planned move. After a partition, ARP may need a second until the hosts can
+	// connect to each other again.
 	flowCopyTimeout = 1500 * time.Millisecond
 	// conflictQuiet limits the time without announcements. It must exceed flowCopyTimeout.
 	conflictQuiet = 2 * time.Second
