@@ -141,6 +141,7 @@ func (h *host) killAll() {
 func (h *host) powerOff() {
 	h.checkForCrashes()
 	h.killAll()
+	h.vip.Wait(h.lab.t) // A process leaves its namespace with its first thread, but holds its lock until the last one has ended.
 	h.cleanUpVIP()
 	product.Must(h.lab.t, os.RemoveAll(h.path("run")))
 	shell(h.lab.t, h.Namespace,
