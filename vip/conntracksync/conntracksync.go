@@ -79,12 +79,14 @@ type Replicator struct {
 	rehashed       atomic.Bool   // a purge is due
 	spreadFlows    spreadRegistry
 	history        history
+	stalls         stallWatch
 	createdAt      time.Time
 
 	mu              sync.Mutex                       // guards the fields below
 	links           map[string]*link                 // outgoing connections, by host name
 	newestReceivers map[string]*receiver             // the latest incoming connection of each host
 	pendingBindings map[conntrack.Key]netip.AddrPort // received, but not yet written to the kernel
+	corrections     []conntrack.Flow                 // open connections that another host has reported as ended
 }
 
 // New returns a Replicator, which does nothing until Run is called.
@@ -189,6 +191,7 @@ func (rep *Replicator) maintainLinks(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	for {
+		rep.stalls.observe(time.Now())
 		rep.reconcileLinks(ctx, &running)
 		if !retry.Sleep(ctx, retryInterval) {
 			break

@@ -40,8 +40,8 @@ type eventKind uint8
 const (
 	noEvent eventKind = iota
 	handshake
-	// handshakeAfterEnd is the handshake of a client that uses the same addresses again.
-	handshakeAfterEnd
+	// repeatedHandshake is the handshake of a client that is known to use the same addresses again.
+	repeatedHandshake
 	// witnessedEnd is a FIN or a reset that has passed through this host.
 	witnessedEnd
 	// reportedEnd is one that another host has seen. It is never passed on, because its time is only that of its arrival.
@@ -54,20 +54,30 @@ type event struct {
 	at   time.Time
 	// knownSince is when the first of these connections appeared here. It is zero if that is too long ago to matter.
 	knownSince time.Time
+	maxDelay   time.Duration // how long before at a witnessed end may really have happened
 }
 
 func (e event) isEnd() bool       { return e.kind == witnessedEnd || e.kind == reportedEnd }
-func (e event) isHandshake() bool { return e.kind == handshake || e.kind == handshakeAfterEnd }
+func (e event) isHandshake() bool { return e.kind == handshake || e.kind == repeatedHandshake }
 
 // contact describes the link to another host. It outlasts that host's membership in the group.
 type contact struct {
 	lastAck time.Time // only acknowledgements after a snapshot count
 	// lostAt and regainedAt are the limits of the latest absence. regainedAt is zero while it lasts.
 	lostAt, regainedAt time.Time
+	lastAckBeforeLoss  time.Time
 }
 
-func (c contact) wasAbsentAt(t time.Time) bool {
-	return !c.lostAt.IsZero() && t.After(c.lostAt) && (c.regainedAt.IsZero() || t.Before(c.regainedAt))
+// hasMissed reports whether a handshake fell into the host's absence.
+//
+// An absence begins before it is noticed. Most handshakes of that time have still reached the host, and their connections may have ended
+// there. But a repeated one counts as missed, because the host may take it for its predecessor.
+func (c contact) hasMissed(e event) bool {
+	since := c.lostAt
+	if e.kind == repeatedHandshake {
+		since = c.lastAckBeforeLoss.Add(-settleDelay)
+	}
+	return e.isHandshake() && !c.lostAt.IsZero() && e.at.After(since) && (c.regainedAt.IsZero() || e.at.Before(c.regainedAt))
 }
 
 // An acknowledgement does not cover the records that were still on their way, hence the margin.
@@ -101,21 +111,24 @@ func (h *history) update(f conntrack.Flow, change func(event) event) {
 	}
 }
 
-func (h *history) hasEnded(f conntrack.Flow) bool {
+func (h *history) find(f conntrack.Flow) event {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.events[idOf(f)].isEnd()
+	return h.events[idOf(f)]
 }
 
-func (h *history) noteHandshake(f conntrack.Flow, now time.Time) {
+func (h *history) hasEnded(f conntrack.Flow) bool { return h.find(f).isEnd() }
+
+// noteHandshake takes a handshake for a repeated one if the history has an earlier connection, whatever kind says.
+func (h *history) noteHandshake(f conntrack.Flow, kind eventKind, now time.Time) {
 	h.update(f, func(e event) event {
 		if e.kind == noEvent {
-			return event{handshake, now, now}
+			return event{kind: kind, at: now, knownSince: now}
 		}
-		if e.kind == handshake {
-			return event{handshake, now, e.knownSince}
+		if e.kind != handshake {
+			kind = repeatedHandshake
 		}
-		return event{handshakeAfterEnd, now, e.knownSince}
+		return event{kind: kind, at: now, knownSince: e.knownSince}
 	})
 }
 
@@ -134,12 +147,13 @@ func (h *history) noteEnd(f conntrack.Flow, end event) {
 
 // noteEndWithoutCopies is for a connection that was too short to be copied. Other hosts need to hear of it only if they may still have
 // the entry of an earlier one.
-func (h *history) noteEndWithoutCopies(f conntrack.Flow, now time.Time) {
+func (h *history) noteEndWithoutCopies(f conntrack.Flow, end event) {
 	h.update(f, func(e event) event {
 		if e.kind == noEvent || e.kind == handshake {
 			return event{}
 		}
-		return event{witnessedEnd, now, e.knownSince}
+		end.knownSince = e.knownSince
+		return end
 	})
 }
 
@@ -159,11 +173,19 @@ func (h *history) hasBegunAgain(f conntrack.Flow, witness string, endedAt time.T
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	e := h.events[idOf(f)]
-	if e.kind == handshakeAfterEnd { // The time of the end is late by the record's delay, and a client may reconnect at once.
+	if e.kind == repeatedHandshake { // The time of the end is late by the record's delay, and a client may reconnect at once.
 		endedAt = endedAt.Add(-settleDelay)
 	}
-	// A witness that was paused has the wrong time for the end. But it cannot have known a connection that began in its absence.
-	return e.isHandshake() && (e.at.After(endedAt) || h.contacts[witness].wasAbsentAt(e.at))
+	// The clock of a suspended witness stops, so its time may be wrong. But it cannot have known a connection that began in its absence.
+	return e.isHandshake() && (e.at.After(endedAt) || h.contacts[witness].hasMissed(e))
+}
+
+// isUnknownTo reports whether a connection has begun in a host's absence, which still lasts.
+func (h *history) isUnknownTo(host string, f conntrack.Flow) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c := h.contacts[host]
+	return c.regainedAt.IsZero() && c.hasMissed(h.events[idOf(f)])
 }
 
 func (h *history) updateContact(host string, change func(*contact)) {
@@ -182,7 +204,7 @@ func (h *history) noteAck(host string, now time.Time) {
 }
 
 func (h *history) noteLoss(host string, now time.Time) {
-	h.updateContact(host, func(c *contact) { c.lostAt, c.regainedAt = now, time.Time{} })
+	h.updateContact(host, func(c *contact) { c.lostAt, c.regainedAt, c.lastAckBeforeLoss = now, time.Time{}, c.lastAck })
 }
 
 // noteReturn returns the records of the ends and the handshakes that a host has missed.
@@ -191,9 +213,9 @@ func (h *history) noteReturn(host string, now time.Time) (ends, handshakes []byt
 		c.regainedAt = now
 		for id, e := range h.events {
 			if e.kind == witnessedEnd && c.mayHaveMissed(e) {
-				ends = appendMissedEnd(ends, id.flow(), now.Sub(e.at))
-			} else if e.isHandshake() && c.wasAbsentAt(e.at) {
-				handshakes = appendRecord(handshakes, opMissedStart, id.flow())
+				ends = appendMissedEnd(ends, id.flow(), now.Sub(e.at)+e.maxDelay)
+			} else if c.hasMissed(e) {
+				handshakes = appendRecord(handshakes, opStart, id.flow())
 			}
 		}
 	})

@@ -36,12 +36,12 @@ func TestAReturningHostGetsWhatItHasMissed(t *testing.T) {
 	h.noteEnd(flowFrom(2), event{kind: witnessedEnd, at: lostAt.Add(-time.Second)}) // Its record may have been on its way.
 	h.noteEnd(flowFrom(3), event{kind: witnessedEnd, at: later})
 	h.noteEnd(flowFrom(4), event{kind: reportedEnd, at: later})
-	h.noteHandshake(flowFrom(5), lostAt.Add(-time.Second))
-	h.noteHandshake(flowFrom(6), later)
+	h.noteHandshake(flowFrom(5), handshake, lostAt.Add(-time.Second))
+	h.noteHandshake(flowFrom(6), handshake, later)
 	// Short connections follow from three ports. Only two of those had an earlier connection, of which the other host may have a copy.
 	for _, port := range []uint16{3, 4, 7} {
-		h.noteHandshake(flowFrom(port), later)
-		h.noteEndWithoutCopies(flowFrom(port), later)
+		h.noteHandshake(flowFrom(port), handshake, later)
+		h.noteEndWithoutCopies(flowFrom(port), event{kind: witnessedEnd, at: later})
 	}
 	h.noteEnd(flowFrom(8), event{kind: reportedEnd, at: later})
 
@@ -72,7 +72,7 @@ func TestTheHistoryIsBounded(t *testing.T) {
 		for i := range count {
 			f := flowFrom(uint16(i))
 			f.Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i >> 16)}), uint16(i))
-			h.noteHandshake(f, now)
+			h.noteHandshake(f, handshake, now)
 			h.noteEnd(f, event{kind: witnessedEnd, at: now})
 		}
 	}
@@ -104,7 +104,8 @@ func TestWhichHandshakesAreNewerThanAnEnd(t *testing.T) {
 		"it began after the end":                     {handshake: regained + 200, end: regained + 100, want: true},
 		"a paused witness has noticed the end late":  {handshake: lost + 100, end: regained - 1, want: true},
 		"it began and ended after the return":        {handshake: regained + 100, end: regained + 200},
-		"the record of the previous end was delayed": {handshake: lost - 200, end: lost - 100, followsEnd: true, want: true},
+		"the record of the previous end was delayed": {handshake: lost - 5200, end: lost - 5100, followsEnd: true, want: true},
+		"it began again before a pause was noticed":  {handshake: lost - 100, end: regained - 1, followsEnd: true, want: true},
 		"a second connection has ended":              {handshake: lost - 5000, end: lost + 100, followsEnd: true},
 	} {
 		h, f := historyWithAbsentHost(at(lost)), flowFrom(1)
@@ -112,7 +113,7 @@ func TestWhichHandshakesAreNewerThanAnEnd(t *testing.T) {
 		if c.followsEnd {
 			h.noteEnd(f, event{kind: reportedEnd, at: start})
 		}
-		h.noteHandshake(f, at(c.handshake))
+		h.noteHandshake(f, handshake, at(c.handshake))
 		if got := h.hasBegunAgain(f, "away", at(c.end)); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}

@@ -40,6 +40,7 @@ type link struct {
 	abortConnection func(error) // closes the connection; nil while disconnected
 	needsSnapshot   bool        // the connection is new, and the other host must be sent all flows
 	hasSnapshot     bool        // the sender has begun this connection's first snapshot
+	isOldRelease    bool        // the other host does not catch up on missed events
 	inSync          bool        // the other host has acknowledged a snapshot
 	queue           []byte
 	lastAck         time.Time
@@ -86,6 +87,14 @@ func (l *link) sendSnapshot(records []byte) {
 	}
 }
 
+func (l *link) sendMissedEvents(records []byte) {
+	var isOldRelease bool
+	l.withLock(func() { isOldRelease = l.isOldRelease })
+	if !isOldRelease && len(records) > 0 {
+		l.send(records)
+	}
+}
+
 // restart ends the connection, so that the next one asks for a snapshot again.
 func (l *link) restart(cause error) {
 	l.withLock(func() {
@@ -101,7 +110,7 @@ func (l *link) run(ctx context.Context) {
 		wait := retryInterval
 		l.withLock(func() {
 			if l.inSync {
-				l.history.noteLoss(l.host, time.Now())
+				l.history.noteLoss(l.host, time.Now().Add(-retryInterval)) // The members are checked only that often.
 			}
 			l.abortConnection = nil
 			l.queue = nil
@@ -130,7 +139,8 @@ func (l *link) runConnection(ctx context.Context) error {
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	l.withLock(func() { l.abortConnection = abort })
+	tlsConn, _ := conn.(*tls.Conn) // A tls.Dialer returns no other type.
+	l.withLock(func() { l.abortConnection, l.isOldRelease = abort, isToOldRelease(tlsConn) })
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return l.writeRecords(ctx, conn) })
 	g.Go(func() error { return l.readAcks(conn) })

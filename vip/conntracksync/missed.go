@@ -6,15 +6,18 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/wakeup"
 	"headgate/vip/conntrack"
 )
 
 // A host that is cut off or stopped keeps the entries of the TCP connections that end meanwhile. They would lead a new connection from the
 // same client port to the old pod, and the host's snapshot would give them back to all others. So the hosts catch up when it returns:
 //
-//  1. Each host sends the ends that it has seen meanwhile. The receivers remove their entries, unless the connection has begun again.
+//  1. Each host sends the ends that it has seen meanwhile. The receivers remove their entries. If the connection has begun again,
+//     they send a new copy instead.
 //  2. Until two hosts have caught up with each other, neither accepts the other's copy of a connection that it knows to have ended.
-//  3. Each host also lists the connections that have begun meanwhile, which exempts them from that refusal.
+//  3. opStart exempts a copy from that refusal. A host sends it for the connections that have begun meanwhile, and for any that repeats
+//     the addresses of an earlier one.
 //
 // Only a FIN or a reset counts as an end. A missing entry proves nothing, because its host may have rebooted.
 
@@ -25,24 +28,32 @@ func (s *sender) updateHistory(change conntrack.Change, f conntrack.Flow, now ti
 	}
 	switch {
 	case change == conntrack.Opened:
-		s.history.noteHandshake(f, now)
+		kind := handshake
+		if _, hasPredecessor := s.spreadFlows.find(f); hasPredecessor {
+			kind = repeatedHandshake
+		}
+		s.history.noteHandshake(f, kind, now)
 	case change == conntrack.Destroyed:
 		s.history.forgetIf(f, event.isHandshake)
 	case s.IsSpread(f.Service.Addr()):
 		if _, hasCopies := s.spreadFlows.find(f); !hasCopies {
-			s.history.noteEndWithoutCopies(f, now)
+			s.history.noteEndWithoutCopies(f, s.endSeenAt(now))
 		}
 	case change == conntrack.Closed && f.Assured: // A refused connection is not assured.
 		s.noteEndAtOwner(f, now)
 	}
 }
 
+func (s *sender) endSeenAt(now time.Time) event {
+	return event{kind: witnessedEnd, at: now, maxDelay: s.stalls.maxEventDelay(now)}
+}
+
 func (s *sender) noteEndAtOwner(f conntrack.Flow, now time.Time) {
 	if _, isTooYoungToSend := s.pending[f.Key]; isTooYoungToSend {
-		s.history.noteEndWithoutCopies(f, now)
+		s.history.noteEndWithoutCopies(f, s.endSeenAt(now))
 		return
 	}
-	end := event{kind: witnessedEnd, at: now}
+	end := s.endSeenAt(now)
 	if _, wasSent := s.copyExpiry[f.Key]; !wasSent && s.inherited.takeoverUntil.IsZero() {
 		end.knownSince = now // Probably a reset has followed the FINs of a short connection.
 	}
@@ -54,14 +65,43 @@ func (s *sender) sendMissedEvents(newLinks []*link) {
 	var allEnds []byte
 	for _, l := range newLinks {
 		ends, handshakes := s.history.noteReturn(l.host, time.Now())
-		l.send(handshakes)
+		l.sendMissedEvents(handshakes)
 		if len(ends) > len(allEnds) { // The ends of a longer absence include those of a shorter one.
 			allEnds = ends
 		}
 	}
 	// All hosts get the ends, because a returning host sends them its stale entries too.
-	if len(allEnds) > 0 {
-		s.eachLink(func(l *link) { l.send(allEnds) })
+	s.eachLink(func(l *link) { l.sendMissedEvents(allEnds) })
+}
+
+func (s *sender) queueNewFlow(f conntrack.Flow, now time.Time) {
+	last := s.history.find(f)
+	if last.isEnd() { // It has ended on another host, which still had the entry of its predecessor.
+		return
+	}
+	if last.kind == repeatedHandshake {
+		s.queuedRecords = appendRecord(s.queuedRecords, opStart, f)
+	}
+	s.queueCopy(f, now)
+}
+
+func (rep *Replicator) queueCorrection(f conntrack.Flow) {
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	rep.corrections = append(rep.corrections, f)
+	wakeup.Send(rep.flush)
+}
+
+func (s *sender) queueCorrections(now time.Time) {
+	s.mu.Lock()
+	corrections := s.corrections
+	s.corrections = nil
+	s.mu.Unlock()
+	for _, f := range corrections {
+		if local, _ := s.table.Find(f.Key); idOf(local) == idOf(f) && worthCopying(local) {
+			s.queuedRecords = appendRecord(s.queuedRecords, opStart, local)
+			s.queueCopy(local, now)
+		}
 	}
 }
 
@@ -78,15 +118,23 @@ func (r *receiver) admitsCopy(f conntrack.Flow) bool {
 	if !r.history.hasEnded(f) {
 		return true
 	}
-	if !r.hasCaughtUp() {
+	if !r.isOldRelease && !r.hasCaughtUp() { // An old release could not correct a wrong refusal.
 		return false
 	}
-	if r.IsSpread(f.Service.Addr()) {
-		r.history.noteHandshake(f, time.Now())
-	} else { // An owner repeats its flows in snapshots, so its copy does not date the connection.
-		r.history.forgetIf(f, event.isEnd)
-	}
+	r.history.forgetIf(f, event.isEnd)
 	return true
+}
+
+func (r *receiver) applyStart(f conntrack.Flow) {
+	if _, isRegistered := r.spreadFlows.find(f); isRegistered || r.history.hasEnded(f) {
+		r.history.noteHandshake(f, repeatedHandshake, time.Now())
+	}
+}
+
+// After a short pause, a host still has its old link, and reports the ends that its kernel has seen as if they were new.
+func (r *receiver) isEndOfPredecessor(op byte, f conntrack.Flow) bool {
+	isEnd := op == opDelete || op == opFIN || op == opClosed
+	return isEnd && r.IsSpread(f.Service.Addr()) && r.history.isUnknownTo(r.senderHost, f)
 }
 
 // After a short fault, the connection from before it can still deliver its last records.
@@ -108,17 +156,19 @@ func (r *receiver) hasCaughtUp() bool {
 func (r *receiver) applyMissedEnd(f conntrack.Flow) error {
 	now := time.Now()
 	endedAt := now.Add(-ageOfMissedEnd(f))
-	if r.history.hasEnded(f) || r.history.hasBegunAgain(f, r.senderHost, endedAt) {
+	if r.history.hasEnded(f) {
 		return nil
 	}
 	r.spreadFlows.closeMu.Lock()
 	defer r.spreadFlows.closeMu.Unlock()
 	local, found := r.table.Find(f.Key)
 	isSameFlow := found && local.HasHeadgateMark && idOf(local) == idOf(f)
-	if isSameFlow && r.lastUseOfUnknownFlow(local, endedAt).After(endedAt) {
+	wasUsedLater := isSameFlow && local.State == conntrack.Established && r.lastUse(local, endedAt).After(endedAt)
+	if wasUsedLater || r.history.hasBegunAgain(f, r.senderHost, endedAt) {
+		r.queueCorrection(f)
 		return nil
 	}
-	r.history.noteEnd(f, event{reportedEnd, now, now})
+	r.history.noteEnd(f, event{kind: reportedEnd, at: now, knownSince: now})
 	if !isSameFlow {
 		return nil
 	}
@@ -133,15 +183,18 @@ func (r *receiver) applyMissedEnd(f conntrack.Flow) error {
 	return r.table.Delete(f.Key)
 }
 
-// lastUseOfUnknownFlow stands in for the time of a handshake that this process may not have seen, because it has restarted since. It
-// returns zero for other flows.
-func (r *receiver) lastUseOfUnknownFlow(local conntrack.Flow, endedAt time.Time) time.Time {
+// lastUse stands in for the time of a handshake that this process has not seen, and is zero if it must have seen them all. A restart hides
+// a handshake. On a spread address, so do the stale entries of two hosts, if the SYN passes through one and its response through the other.
+func (r *receiver) lastUse(local conntrack.Flow, endedAt time.Time) time.Time {
+	now := time.Now()
 	if r.IsSpread(local.Service.Addr()) {
-		registered, _ := r.spreadFlows.find(local)
-		return registered.lastUseWhenFound
+		if registered, known := r.spreadFlows.find(local); known && registered.expiresWith(local, now) {
+			return registered.lastUse
+		}
+		return now.Add(-minIdleTime(local, spreadLifetime, r.kernelTimeout))
 	}
 	if _, isForwardedHere := r.Edge.Owner(local.Service.Addr()); isForwardedHere && endedAt.Before(r.createdAt) {
-		return time.Now().Add(-minIdleTime(local, r.kernelTimeout))
+		return now.Add(-minIdleTime(local, r.kernelTimeout))
 	}
 	return time.Time{}
 }

@@ -77,7 +77,7 @@ func TestCopiesOfEndedConnectionsAreRefusedUntilBothHostsHaveCaughtUp(t *testing
 	put := func(r *receiver, port uint16) { l.deliver(r, appendRecord(nil, opPut, flowFrom(port))) }
 	r := l.connectFromOther()
 	l.link.inSync = true
-	l.deliver(r, appendRecord(nil, opMissedStart, flowFrom(2)))
+	l.deliver(r, appendRecord(nil, opStart, flowFrom(2)))
 	for _, port := range []uint16{1, 2, 6} {
 		put(r, port)
 	}
@@ -138,4 +138,95 @@ func TestANewLinkGetsNoSnapshotBeforeItsOwn(t *testing.T) {
 	l.expectSweep(0)
 	l.link.needsSnapshot = true
 	l.expectSweep(0, "P1")
+}
+
+func (l *sweepLab) expectQueued(want ...byte) {
+	l.Helper()
+	var got []byte
+	for record := range slices.Chunk(l.sender.queuedRecords, recordBytes) {
+		got = append(got, record[0])
+	}
+	if l.sender.queuedRecords = nil; !slices.Equal(got, want) {
+		l.Errorf("the sender has queued the records %q, want %q", got, want)
+	}
+}
+
+// The other host's kernel saw the reset while its process was paused. The client reconnected through this host's copy, before this host
+// noticed the pause.
+func TestALateReportSparesTheSuccessorAndCopiesItAgain(t *testing.T) {
+	f := withTimeout(flowFrom(1), spreadLifetime)
+	f.State = conntrack.Established
+	for _, report := range [][]byte{appendMissedEnd(nil, f, 0), appendRecord(nil, opDelete, f), appendRecord(nil, opClosed, f)} {
+		l := newSweepLab(t)
+		l.spreadWithHome("other")
+		r := l.connectFromOther()
+		l.deliver(r, appendRecord(nil, opPut, f))
+		l.sender.history.noteAck("other", time.Now())
+		l.observe(conntrack.Opened, f)
+		l.sender.queueNewFlow(l.sender.pending[f.Key].Flow, time.Now())
+		l.expectQueued(opStart, opPut)
+		l.sender.history.noteLoss("other", time.Now())
+
+		l.deliver(r, report)
+		l.expectOpen("after the record "+string(report[0]), 1)
+		l.sender.queueCorrections(time.Now())
+		l.expectQueued(opStart, opPut)
+
+		l.sender.history.noteReturn("other", time.Now())
+		l.deliver(r, appendRecord(nil, opDelete, f))
+		l.expectOpen("after the successor's own end")
+	}
+}
+
+func TestASuccessorThatHasEndedElsewhereIsNotCopied(t *testing.T) {
+	l := newSweepLab(t)
+	l.spreadWithHome("owner")
+	r, f := l.connectFromOther(), withTimeout(flowFrom(1), spreadLifetime)
+	l.deliver(r, appendRecord(nil, opPut, f))
+	l.observe(conntrack.Opened, f)
+	l.deliver(r, appendRecord(nil, opClosed, f))
+	l.sender.queueNewFlow(f, time.Now())
+	l.expectQueued()
+}
+
+func TestAnOldReleaseGetsNoMissedEndsAndNoRefusals(t *testing.T) {
+	l := newSweepLab(t)
+	r := l.connectFromOther()
+	r.isOldRelease, l.link.isOldRelease = true, true
+	l.observe(conntrack.Closed, flowFrom(1))
+	if l.sender.sendMissedEvents([]*link{l.link}); len(l.link.queue) > 0 {
+		t.Errorf("the old release gets the record %q", l.link.queue[0])
+	}
+	l.deliver(r, appendRecord(nil, opPut, flowFrom(1)))
+	l.expectOpen("in the first snapshot", 1)
+}
+
+func TestAnEndThatIsReadAfterAPauseIsDatedBeforeIt(t *testing.T) {
+	l := newSweepLab(t)
+	const pause = 8 * time.Second
+	l.sender.stalls.observe(time.Now().Add(-pause))
+	l.observe(conntrack.Closed, flowFrom(1))
+	ends, _ := l.sender.history.noteReturn("other", time.Now())
+	if _, f := parseRecord((*[recordBytes]byte)(ends)); ageOfMissedEnd(f) < pause {
+		t.Errorf("the end is reported with the age %s", ageOfMissedEnd(f))
+	}
+	var delay time.Duration
+	for now, ticks := time.Now(), 0; ticks < 20; ticks++ {
+		now = now.Add(retryInterval)
+		delay = l.sender.stalls.maxEventDelay(now)
+	}
+	if delay != 0 {
+		t.Errorf("two seconds later, events still count as %s old", delay)
+	}
+}
+
+func TestAMissedEndSparesACopyThatANewConnectionUses(t *testing.T) {
+	l := newSweepLab(t)
+	l.spreadWithHome("other")
+	r := l.connectFromOther()
+	used, unused := withTimeout(flowFrom(1), spreadLifetime), withTimeout(flowFrom(2), spreadLifetime)
+	l.deliver(r, appendRecord(appendRecord(nil, opPut, used), opPut, unused))
+	l.must(l.sender.table.Renew(withTimeout(used, unacknowledgedTimeout))) // as a packet does
+	l.deliver(r, appendMissedEnd(appendMissedEnd(nil, used, time.Minute), unused, time.Minute))
+	l.expectOpen("after both ends", 1)
 }

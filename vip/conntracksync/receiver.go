@@ -86,6 +86,7 @@ func (rep *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, hos
 			return err
 		}
 		if isFirst { // The first read has authenticated the sender.
+			r.isOldRelease = isToOldRelease(conn)
 			r.supersedeOlderConnections()
 		}
 		op, f := parseRecord(&record)
@@ -118,6 +119,7 @@ type receiver struct {
 	table      *conntrack.Table
 	// kernelTimeout is how long this host's kernel tracks an idle connection.
 	kernelTimeout time.Duration
+	isOldRelease  bool // the sender does not catch up on missed events
 	// hasFirstSnapshot is set once a snapshot has ended on this connection.
 	hasFirstSnapshot bool
 	// These maps describe the snapshot that is being received, and are nil between snapshots.
@@ -138,8 +140,11 @@ func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 		return nil
 	case op == opMissedEnd:
 		return r.applyMissedEnd(f)
-	case op == opMissedStart:
-		r.history.forgetIf(f, event.isEnd)
+	case op == opStart:
+		r.applyStart(f)
+		return nil
+	case r.isEndOfPredecessor(op, f):
+		r.queueCorrection(f)
 		return nil
 	}
 	// opCover and opBind change no conntrack entry, so they are handled below for every kind of address.

@@ -2,6 +2,9 @@ package conntracksync
 
 import (
 	"bytes"
+	"crypto/tls"
+	"errors"
+	"net"
 	"net/netip"
 	"testing"
 
@@ -37,6 +40,32 @@ func TestRecordsAreCompatibleWithRelease04(t *testing.T) {
 		}
 		if got, flow := parseRecord((*[recordBytes]byte)(sample)); got != operation || flow != sampleFlow {
 			t.Errorf("%s: decoded %c %+v", label, got, flow)
+		}
+	}
+}
+
+func TestBothEndsRecognizeAnOldRelease(t *testing.T) {
+	for _, c := range []struct{ clientIsOld, serverIsOld bool }{{false, false}, {true, false}, {false, true}} {
+		var configs []*tls.Config
+		for _, isOld := range []bool{c.clientIsOld, c.serverIsOld} {
+			config, err := newTLSConfig([][]byte{bytes.Repeat([]byte{1}, 32)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if isOld {
+				config.NextProtos = []string{"headgate-flows/1"}
+			}
+			configs = append(configs, config)
+		}
+		clientEnd, serverEnd := net.Pipe()
+		client, server := tls.Client(clientEnd, configs[0]), tls.Server(serverEnd, configs[1])
+		accepted := make(chan error, 1)
+		go func() { accepted <- server.HandshakeContext(t.Context()) }()
+		if err := errors.Join(client.HandshakeContext(t.Context()), <-accepted, clientEnd.Close(), serverEnd.Close()); err != nil {
+			t.Fatalf("%+v: %v", c, err)
+		}
+		if want := c.clientIsOld || c.serverIsOld; isToOldRelease(client) != want || isToOldRelease(server) != want {
+			t.Errorf("%+v: the protocol is %q", c, client.ConnectionState().NegotiatedProtocol)
 		}
 	}
 }

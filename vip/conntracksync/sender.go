@@ -140,9 +140,10 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 	for key, f := range s.pending {
 		if isDue := !f.due.After(now.Add(lookahead)); isDue {
 			delete(s.pending, key)
-			s.queueCopy(f.Flow, now)
+			s.queueNewFlow(f.Flow, now)
 		}
 	}
+	s.queueCorrections(now)
 	s.broadcast()
 	return busy || len(s.pending) > 0
 }

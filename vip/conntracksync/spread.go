@@ -65,7 +65,7 @@ func (rep *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conn
 	}
 	// All other records say that the flow is ending.
 	if registered, known := rep.spreadFlows.find(f); known && !registered.closing {
-		rep.history.noteEnd(f, event{reportedEnd, now, registered.updated})
+		rep.history.noteEnd(f, event{kind: reportedEnd, at: now, knownSince: registered.updated})
 	}
 	return rep.endSpreadFlow(table, op, f, isOpening)
 }
@@ -119,18 +119,15 @@ func worthCopying(f conntrack.Flow) bool {
 }
 
 func (s *sender) handleSpreadEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
-	registered, isRegistered := s.spreadFlows.find(f)
 	switch change {
 	case conntrack.Opened:
-		// Send the flow unless the other hosts already have it. Only an open TCP registration proves that. A closing one belongs to an
-		// earlier connection with the same ports. A UDP registration may do so too, and nothing marks it, so a UDP flow is always sent.
-		othersHaveIt := isRegistered && !registered.closing && f.Protocol != unix.IPPROTO_UDP
-		if worthCopying(f) && !othersHaveIt {
+		// A registration may belong to an earlier connection with the same ports, so the flow is sent in any case.
+		if worthCopying(f) {
 			s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
 		}
 	case conntrack.HalfClosed, conntrack.Closed:
 		delete(s.pending, f.Key)
-		if isRegistered {
+		if _, isRegistered := s.spreadFlows.find(f); isRegistered {
 			s.handOverToHome(f, now)
 		}
 	case conntrack.Destroyed:
@@ -157,7 +154,9 @@ func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 		op = opFIN
 	}
 	registered, _ := s.spreadFlows.find(f)
-	s.history.noteEnd(f, event{witnessedEnd, now, registered.updated})
+	end := s.endSeenAt(now)
+	end.knownSince = registered.updated
+	s.history.noteEnd(f, end)
 	s.broadcast() // Send the queued records first, because a copy of this flow may be among them.
 	handedOver := false
 	s.eachLink(func(l *link) {
@@ -207,11 +206,17 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 			return
 		}
 		listed[f.Key] = true
+		if s.spreadFlows.wasReplacedSince(f, now) { // The kernel has listed the entry just before a copy replaced it.
+			return
+		}
 		if s.HomeOfPort(f.Source.Port()) == s.Host {
 			homeFlows++
 		}
 		listedAt := time.Now()
-		needsLocalRenewal := s.renewCopies(f, listedAt, kernelTimeout)
+		needsLocalRenewal := s.renewCopies(f, listedAt)
+		if needsLocalRenewal {
+			s.spreadFlows.noteLastUse(f, listedAt.Add(-minIdleTime(f, spreadLifetime, kernelTimeout)))
+		}
 		// Use the copies' remaining time both for the local entry and for the snapshot, so that all entries expire together.
 		if registered, known := s.spreadFlows.find(f); known && !registered.closing {
 			f = withTimeout(f, registered.expires.Sub(listedAt))
@@ -250,14 +255,13 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 
 // renewCopies sends a flow again if its copies are missing or would expire too soon. It does not change the local entry. The result says
 // whether the caller must set that entry's timeout to match the copies.
-func (s *sender) renewCopies(f conntrack.Flow, now time.Time, kernelTimeout time.Duration) (needsLocalRenewal bool) {
+func (s *sender) renewCopies(f conntrack.Flow, now time.Time) (needsLocalRenewal bool) {
 	registered, isRegistered := s.spreadFlows.find(f)
 	if !isRegistered {
 		if s.isUnusedCopyFromBeforeRestart(f) {
 			return false // Its connection may have ended since, so it must not be sent to the other hosts.
 		}
 		s.queueSpreadCopy(f, now)
-		s.spreadFlows.noteLastUse(f, now.Add(-minIdleTime(f, spreadLifetime, kernelTimeout)))
 		return true
 	}
 	copiesTimeLeft := registered.expires.Sub(now)

@@ -28,9 +28,8 @@ type registration struct {
 	closing    bool      // the flow is ending; it stays registered, because this host may still have to report a FIN
 	expires    time.Time // when the copies expire
 	updated    time.Time
-	// lastUseWhenFound is set for a flow that a sweep has found, after a restart or lost events. Registering it overwrites the timeout that
-	// tells this time.
-	lastUseWhenFound time.Time
+	// lastUse is the time of the last packet before a sweep overwrote the timeout that tells it, or zero.
+	lastUse time.Time
 }
 
 // The local entry and the copies count down together, until a packet makes the kernel reset the local timeout.
@@ -44,8 +43,8 @@ func (e registration) describes(f conntrack.Flow) bool {
 
 // lastSignOfLife is a time at which a TCP connection was known to be open.
 func (e registration) lastSignOfLife() time.Time {
-	if !e.lastUseWhenFound.IsZero() {
-		return e.lastUseWhenFound
+	if !e.lastUse.IsZero() {
+		return e.lastUse
 	}
 	return e.expires.Add(-spreadLifetime)
 }
@@ -56,6 +55,14 @@ func (r *spreadRegistry) find(f conntrack.Flow) (registration, bool) {
 	defer r.mu.Unlock()
 	e, found := r.flows[f.Key]
 	return e, found && e.describes(f)
+}
+
+// wasReplacedSince reports whether another connection from the same client port has been registered since that time.
+func (r *spreadRegistry) wasReplacedSince(f conntrack.Flow, since time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	e, found := r.flows[f.Key]
+	return found && !e.describes(f) && e.updated.After(since)
 }
 
 func (r *spreadRegistry) markOpen(f conntrack.Flow, now time.Time) {
@@ -71,7 +78,7 @@ func (r *spreadRegistry) noteLastUse(f conntrack.Flow, at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if e, found := r.flows[f.Key]; found {
-		e.lastUseWhenFound = at
+		e.lastUse = at
 		r.flows[f.Key] = e
 	}
 }

@@ -92,3 +92,15 @@ func TestACopyReplacesOnlyOlderConnections(t *testing.T) {
 		}
 	}
 }
+
+// A listing can show an entry that a received copy has replaced since.
+func TestASweepDoesNotSendAReplacedConnection(t *testing.T) {
+	l := newSweepLab(t)
+	l.spreadWithHome("owner")
+	replaced, successor := flowFrom(1), withTimeout(flowFrom(1), spreadLifetime)
+	successor.Source = flowFrom(2).Source
+	l.must(l.sender.table.Add(replaced))
+	l.sender.spreadFlows.markOpen(successor, l.now.Add(time.Millisecond))
+	l.expectSweep(0)
+	l.expectSweep(2*sweepInterval, "P1")
+}

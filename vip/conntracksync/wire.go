@@ -27,11 +27,10 @@ const (
 	// that the connection has ended.
 	opFIN    = 'F'
 	opClosed = 'X'
-	// opMissedEnd and opMissedStart report the end and the handshake of a TCP connection to a host that was absent. In place of the timeout,
-	// opMissedEnd has the milliseconds since the end. On a spread address, releases up to 0.6 take both for a sign that the flow is closing,
-	// but leave its entry alone.
-	opMissedEnd   = 'M'
-	opMissedStart = 'S'
+	// opMissedEnd reports the end of a TCP connection to a host that was absent. In place of the timeout, it has the milliseconds since the
+	// end. opStart says that the next opPut with its addresses is of a newer connection than any that the receiver has known.
+	opMissedEnd = 'M'
+	opStart     = 'S'
 	// opBind carries a session affinity entry, which ties a client IP to a backend. The client port is 0.
 	opBind = 'B'
 	// A snapshot lists all flows of some service addresses. It consists of one opCover for each of these addresses, one opPut for each flow,
@@ -41,6 +40,17 @@ const (
 	// opPing is a keepalive. The receiver acknowledges opPing and opEnd by sending the operation's byte back.
 	opPing = '.'
 )
+
+// These are the names for ALPN. Releases up to 0.6 have only oldProtocol, which lacks opMissedEnd and opStart. On a spread address, they
+// take an unknown operation for a sign that the flow is closing, until its next opPut.
+const (
+	currentProtocol = "headgate-flows/2"
+	oldProtocol     = "headgate-flows/1"
+)
+
+func isToOldRelease(conn *tls.Conn) bool {
+	return conn.ConnectionState().NegotiatedProtocol != currentProtocol
+}
 
 func appendRecord(b []byte, op byte, f conntrack.Flow) []byte {
 	b = append(b, op, f.Protocol)
@@ -85,7 +95,7 @@ func newTLSConfig(keys [][]byte) (*tls.Config, error) {
 		return nil, err
 	}
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{"headgate-flows/1"}, SessionTicketsDisabled: true,
+		MinVersion: tls.VersionTLS13, NextProtos: []string{currentProtocol, oldProtocol}, SessionTicketsDisabled: true,
 		Certificates: []tls.Certificate{certificate},
 		// The usual checks of name, expiry and issuer are skipped, because VerifyConnection checks the public key itself.
 		ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true,

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"time"
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
@@ -58,6 +59,38 @@ func TestAReturningHost(t *testing.T) {
 	}
 }
 
+// The kernel of a host whose VIP process is paused still sees resets, until the router drops the host. The clients then reconnect through
+// the other hosts' copies, before those hosts have noticed the pause.
+func TestAPausedHostReportsEndsLate(t *testing.T) {
+	netns.Require(t)
+	product.DependOnSources(t, "vip")
+	proxy := viplab.GenerateProxy(t, headgateBinary)
+	for _, hosts := range []int{2, 3} {
+		t.Run(fmt.Sprint(hosts, " hosts"), func(t *testing.T) {
+			t.Parallel()
+			l := newLab(t, proxy, scenario{bgp: true, hosts: hosts})
+			defer l.explainFailure()
+			paused, others := l.Hosts[0], l.Hosts[1:]
+			l.serve(oldPod)
+			l.awaitGroup(l.Hosts)
+			flows := slices.Concat(l.connectAll(0), l.connectAll(100))
+			l.awaitCopies(flows, l.Hosts)
+
+			paused.FreezeVIP(t)
+			l.sendResets(flows)
+			l.AwaitRoutes(t, []netip.Addr{l.address}, others...)
+			flows = slices.Concat(l.connectAll(0), l.connectAll(100))
+			l.awaitGroup(others)
+			time.Sleep(5 * time.Second) // The pause's duration is the test's input. It outlasts the connections between the hosts.
+			paused.ThawVIP(t)
+			l.awaitGroup(l.Hosts)
+			l.serve(newPod) // Otherwise the hash could restore a missing entry.
+			l.awaitCopies(flows, l.Hosts)
+			l.requireResponses("after the pause", flows)
+		})
+	}
+}
+
 type lab struct {
 	*viplab.Lab
 	scenario
@@ -71,7 +104,7 @@ func newLab(t *testing.T, proxy *viplab.Proxy, s scenario) *lab {
 	config := viplab.Config{Binary: headgateBinary, Proxy: proxy, Hosts: []string{"a", "b", "c"}[:s.hosts], Pool: true}
 	if s.bgp {
 		vip = viplab.Routed("shared", 1, "")
-		config.Router, config.PeerSettings = viplab.BIRD, "bfd: true, bfdInterval: 200ms, bfdMultiplier: 10"
+		config.Router, config.PeerSettings = viplab.BIRD, "bfd: true, bfdInterval: 200ms, bfdMultiplier: 6"
 	}
 	config.VIPs = []viplab.VIP{vip}
 	l := &lab{Lab: viplab.New(t, config), scenario: s, t: t, address: vip.Addrs()[0]}
@@ -165,7 +198,7 @@ func (l *lab) awaitGroup(hosts []*viplab.Host) {
 				}
 			}
 			if l.bgp {
-				return status.Tunnel != nil && (status.Tunnel.Hosts == len(hosts) || l.stop)
+				return status.Tunnel != nil && status.Tunnel.Hosts >= len(hosts) // The ring keeps a host whose kernel still responds.
 			}
 			return string(status.VIPs[0].Owner) == hosts[0].Name
 		})
@@ -193,14 +226,19 @@ func (l *lab) connectAll(portOffset uint16) (flows []*viplab.Flow) {
 }
 
 // A reset frees the client's port at once.
-func (l *lab) reset(flows []*viplab.Flow, witnesses []*viplab.Host) {
+func (l *lab) sendResets(flows []*viplab.Flow) {
 	l.t.Helper()
-	owner := witnesses[0]
-	owner.Namespace.Sysctl(l.t, "net/netfilter/nf_conntrack_tcp_timeout_close", "1")
 	for _, f := range flows {
 		product.Must(l.t, f.Conn.(*net.TCPConn).SetLinger(0))
 		product.Must(l.t, f.Close())
 	}
+}
+
+func (l *lab) reset(flows []*viplab.Flow, witnesses []*viplab.Host) {
+	l.t.Helper()
+	owner := witnesses[0]
+	owner.Namespace.Sysctl(l.t, "net/netfilter/nf_conntrack_tcp_timeout_close", "1")
+	l.sendResets(flows)
 	l.awaitEnd(flows, witnesses)
 	if !l.bgp { // While the owner has these entries, they keep a standby's stale ones out.
 		l.await("the entries of the reset connections expire", func() bool { return owner.CountTracked(l.t, flows) == 0 })
