@@ -207,6 +207,10 @@ func (h *history) noteLoss(host string, now time.Time) {
 	h.updateContact(host, func(c *contact) { c.lostAt, c.regainedAt, c.lastAckBeforeLoss = now, time.Time{}, c.lastAck })
 }
 
+func (h *history) noteFailedReturn(host string) {
+	h.updateContact(host, func(c *contact) { c.regainedAt = time.Time{} })
+}
+
 // noteReturn returns the records of the ends and the handshakes that a host has missed.
 func (h *history) noteReturn(host string, now time.Time) (ends, handshakes []byte) {
 	h.updateContact(host, func(c *contact) {

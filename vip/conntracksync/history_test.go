@@ -123,3 +123,14 @@ func TestWhichHandshakesAreNewerThanAnEnd(t *testing.T) {
 		}
 	}
 }
+
+func TestAnAbsenceLastsUntilASnapshotIsAcknowledged(t *testing.T) {
+	lostAt := time.Now()
+	h := historyWithAbsentHost(lostAt)
+	h.noteReturn("away", lostAt.Add(time.Second))
+	h.noteFailedReturn("away")
+	h.noteHandshake(flowFrom(1), handshake, lostAt.Add(time.Minute))
+	if !h.isUnknownTo("away", flowFrom(1)) {
+		t.Error("the host is taken to know a connection that began after its link had failed again")
+	}
+}

@@ -111,6 +111,8 @@ func (l *link) run(ctx context.Context) {
 		l.withLock(func() {
 			if l.inSync {
 				l.history.noteLoss(l.host, time.Now().Add(-retryInterval)) // The members are checked only that often.
+			} else if l.hasSnapshot {
+				l.history.noteFailedReturn(l.host)
 			}
 			l.abortConnection = nil
 			l.queue = nil

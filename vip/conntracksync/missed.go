@@ -142,15 +142,18 @@ func (r *receiver) supersedeOlderConnections() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.newestReceivers[r.senderHost] = r
+	r.connectedAt = time.Now()
 }
 
-// hasCaughtUp reports whether the other host knew of all ends in this host's history when it sent the current record.
+// hasCaughtUp reports whether the other host knew of all ends in this host's history when it sent the current record. If this host cannot
+// reach it, the answer becomes true after a while, because its new connections need their copies.
 func (r *receiver) hasCaughtUp() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	isCurrent := r.newestReceivers[r.senderHost] == r
 	l := r.links[r.senderHost]
-	return isCurrent && r.hasFirstSnapshot && l != nil && l.status().InSync
+	isOverdue := time.Since(r.connectedAt) > idleTimeout
+	return isCurrent && r.hasFirstSnapshot && (isOverdue || (l != nil && l.status().InSync))
 }
 
 func (r *receiver) applyMissedEnd(f conntrack.Flow) error {

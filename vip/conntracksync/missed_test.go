@@ -230,3 +230,12 @@ func TestAMissedEndSparesACopyThatANewConnectionUses(t *testing.T) {
 	l.deliver(r, appendMissedEnd(appendMissedEnd(nil, used, time.Minute), unused, time.Minute))
 	l.expectOpen("after both ends", 1)
 }
+
+func TestAHostThatCannotReachTheOwnerStillTakesItsCopies(t *testing.T) {
+	l := newSweepLab(t)
+	l.observe(conntrack.Closed, flowFrom(1))
+	r := l.connectFromOther()
+	r.connectedAt = time.Now().Add(-time.Minute)
+	l.deliver(r, appendRecord(appendRecord(nil, opEnd, conntrack.Flow{}), opPut, flowFrom(1)))
+	l.expectOpen("without a link to the owner", 1)
+}

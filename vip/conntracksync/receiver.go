@@ -120,6 +120,7 @@ type receiver struct {
 	// kernelTimeout is how long this host's kernel tracks an idle connection.
 	kernelTimeout time.Duration
 	isOldRelease  bool // the sender does not catch up on missed events
+	connectedAt   time.Time
 	// hasFirstSnapshot is set once a snapshot has ended on this connection.
 	hasFirstSnapshot bool
 	// These maps describe the snapshot that is being received, and are nil between snapshots.
