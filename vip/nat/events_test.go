@@ -5,17 +5,12 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/netip"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/forward"
-	"headgate/gateway/model"
-	"headgate/test/kit/netns"
 	"headgate/vip/conntrack"
 	"headgate/vip/nfnetlink"
 )
@@ -24,82 +19,24 @@ import (
 // from the kernel's conntrack events. It needs to know only when a forwarded connection opens and when it ends. These tests check that
 // LimitEvents keeps those events, and suppresses the others.
 
-// eventLab is the network for these tests: a client, a pod and a gateway host. The host forwards port 80 of its virtual IP address (VIP) to
-// the pod, and serves port 81 itself.
 type eventLab struct {
-	*testing.T
-	client    *netns.Namespace
-	table     *conntrack.Table
-	listeners map[uint16]net.Listener // by the port of the VIP
-	events    *conntrack.Events       // the events as replication sees them
-	updates   *nfnetlink.Socket       // all update events that the kernel sends, without a filter
+	*lab
+	events  *conntrack.Events // the events as replication sees them
+	updates *nfnetlink.Socket // all update events that the kernel sends, without a filter
 }
 
-// The last bytes of the addresses in 192.0.2.0/24. The gateway host's own address also serves as the VIP.
-const gatewayByte, podByte, clientByte = 1, 2, 3
-
-func lanAddress(lastByte byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, lastByte}) }
-
 func newEventLab(t *testing.T) *eventLab {
-	netns.Require(t)
-	l := &eventLab{T: t, client: netns.New(t), listeners: map[uint16]net.Listener{}}
-	edge, pod, lan := netns.New(t), netns.New(t), netns.NewLAN(t)
-	lan.Join(t, edge, "eth0", netip.PrefixFrom(lanAddress(gatewayByte), 24))
-	lan.Join(t, pod, "eth0", netip.PrefixFrom(lanAddress(podByte), 24))
-	lan.Join(t, l.client, "eth0", netip.PrefixFrom(lanAddress(clientByte), 24))
-	for port, n := range map[uint16]*netns.Namespace{80: pod, 81: edge} {
-		l.must(n.Do(func() (err error) {
-			l.listeners[port], err = net.ListenTCP("tcp", &net.TCPAddr{Port: int(port)})
-			return err
-		}))
-		t.Cleanup(func() { _ = l.listeners[port].Close() })
-	}
-	service := &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(lanAddress(gatewayByte), 80), Transport: model.TCP}}
-	service.Peers = []forward.Peer{{Address: netip.AddrPortFrom(lanAddress(podByte), 80), Weight: 1}}
-	l.must(edge.Do(func() error {
-		rules, err := Open(filepath.Join(t.TempDir(), "settings"))
-		if err != nil {
-			return err
-		}
-		defer rules.Close()
-		rules.LimitEvents()
-		links, err := net.Interfaces()
-		network := &Network{Links: links, VIPs: []netip.Addr{lanAddress(gatewayByte)}, ReplyPaths: []ReplyPath{{}}}
-		return errors.Join(err, rules.Apply(map[forward.Key]*forward.Service{service.Key: service}, network))
-	}))
-	l.must(edge.Do(func() (err error) { l.events, err = conntrack.Watch(); return err }))
+	l := &eventLab{lab: newLab(t)}
+	l.apply(Network{ReplyPaths: []ReplyPath{{}}})
+	l.must(l.edge.Do(func() (err error) { l.events, err = conntrack.Watch(); return err }))
 	t.Cleanup(l.events.Close)
-	l.must(edge.Do(func() (err error) { l.table, err = conntrack.Open(); return err }))
-	t.Cleanup(l.table.Close)
-	l.must(edge.Do(func() (err error) { l.updates, err = nfnetlink.Open(); return err }))
+	l.must(l.edge.Do(func() (err error) { l.updates, err = nfnetlink.Open(); return err }))
 	t.Cleanup(l.updates.Close)
 	const updateGroup = 1 << (unix.NFNLGRP_CONNTRACK_UPDATE - 1) // In netlink's bit mask, bit n-1 stands for group n.
 	const bufferBytes = 1 << 20
 	acceptAll := []unix.SockFilter{{Code: unix.BPF_RET, K: 1 << 16}} // a BPF program that accepts up to 64 KiB of every message
 	l.must(l.updates.Subscribe(updateGroup, acceptAll, bufferBytes))
 	return l
-}
-
-func (l *eventLab) must(err error) {
-	l.Helper()
-	if err != nil {
-		l.Fatal(err)
-	}
-}
-
-func (l *eventLab) connect(port uint16) (client, server *net.TCPConn) {
-	l.must(l.client.Do(func() (err error) {
-		if client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(lanAddress(gatewayByte), port))); err != nil {
-			return err
-		}
-		return client.SetKeepAlive(false) // keepalive packets could hide a missing event
-	}))
-	conn, err := l.listeners[port].Accept()
-	l.must(err)
-	l.Cleanup(func() { _, _ = client.Close(), conn.Close() })
-	server = conn.(*net.TCPConn)
-	l.must(server.SetKeepAlive(false))
-	return client, server
 }
 
 // awaitEvent waits until the kernel reports the wanted change for the client's connection.

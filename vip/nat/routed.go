@@ -85,7 +85,7 @@ func (t *table) writeSNATToVIP() {
 		addRule(addresses.matches(ct(expr.CtKeyDST)), goTo(spreadChain))
 	}
 	// The remaining VIPs are not spread, so this host has their ports to itself.
-	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16))
+	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16, keepFreePort))
 	// For UDP, set only the source address, and let the kernel choose the port. The connection's original destination is the VIP.
 	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.nft.Family), RegAddrMin: regFirst}})
 }
@@ -98,15 +98,26 @@ func (t *table) writeSpreadSNAT() {
 		addRule(count(unprotectedCounter), part{&expr.Masq{}})
 		return
 	}
-	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowest, highest))
-	addRule(protocol(unix.IPPROTO_UDP), t.snatToVIP(lowest, highest))
+	// A client that reuses its port must not get the same source port again, because the host that sees the replies may still have the entry
+	// of its previous connection.
+	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowest, highest, randomPort))
+	addRule(protocol(unix.IPPROTO_UDP), t.snatToVIP(lowest, highest, keepFreePort))
 }
 
-func (t *table) snatToVIP(lowest, highest uint16) part {
+// portChoice says how source NAT picks a port from its range.
+type portChoice int
+
+const (
+	keepFreePort portChoice = iota // the client's own port, if that is in the range and free
+	randomPort
+)
+
+func (t *table) snatToVIP(lowest, highest uint16, choice portChoice) part {
 	return append(ct(expr.CtKeyDST),
 		&expr.Immediate{Register: regSpare, Data: bigEndian(lowest)}, &expr.Immediate{Register: regSpare + 1, Data: bigEndian(highest)},
 		&expr.NAT{
 			Type: expr.NATTypeSourceNAT, Family: uint32(t.nft.Family), RegAddrMin: regFirst, RegProtoMin: regSpare, RegProtoMax: regSpare + 1,
+			FullyRandom: choice == randomPort,
 		})
 }
 
