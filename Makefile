@@ -153,7 +153,7 @@ vulncheck: ## look for known vulnerabilities that our code calls
 .PHONY: test-matrix test-boot test-kernel test-arm64 test-kubernetes test-conformance test-traefik test-cache-suite test-random-long test-chaos-long
 .PHONY: test-kubeadm test-nodes test-protection-long fuzz
 
-test-matrix: need-root testcluster ## run the other variants: Debian's kernels, arm64, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.5, macOS
+test-matrix: need-root testcluster ## run the other variants: Debian's kernels, arm64, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.6, macOS
 	@scripts/install-deps.sh full
 	@$(MAKE) build build-macos
 	@$(MAKE) test-kernel
@@ -164,6 +164,7 @@ test-matrix: need-root testcluster ## run the other variants: Debian's kernels, 
 	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/acme -run TestThreeHosts -names 500
 	$(GO_ENV) go test -count=1 ./test/system/rehash -run TestConnectionsSurvive/one -hosts 16
 	$(GO_ENV) go test -v -count=1 -timeout 30m ./test/system/ansible -skip Linter -newest
+	@$(MAKE) test-boot FROM=0.6 TESTS='TestUpgrade|Certificates|BGP'
 	@$(MAKE) test-boot FROM=0.5 TESTS='TestUpgrade|Certificates|BGP'
 	@$(MAKE) test-boot FROM=0.4 TESTS='TestUpgrade|Certificates|BGP'
 	@$(MAKE) test-boot FROM=0.3 TESTS='TestUpgrade|Certificates|BGP'

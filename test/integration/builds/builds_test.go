@@ -82,7 +82,7 @@ func TestALaterCommitIsAnUpgrade(t *testing.T) {
 	if !regexp.MustCompile(`^\d+\.\d+\.\d+\+\d+\.g[0-9a-f]{12}$`).MatchString(later) {
 		t.Errorf("the version is %q", later)
 	}
-	for _, lower := range []string{earlier, "0.6.0+3369.gc57e4958f1c7"} {
+	for _, lower := range []string{earlier, "0.6.0+3369.gc57e4958f1c7", "0.7.0+1799071611.g6cf5b8439071"} {
 		shell(t, dir, `dpkg --compare-versions "$1" gt "$2" || { echo "$1 is not above $2"; exit 1; }`, later, lower)
 	}
 }

@@ -17,6 +17,7 @@ var releases = map[string]struct{ commit, version string }{
 	"0.4": {"a82aa044fea0012c72f7a8571683eddbc4bef510", "0.4.0+1628.ga82aa044fea0"},
 	"0.5": {"6029936942010819c1b7ef4edbb68005215e297d", "0.5.0+3079.g602993694201"},
 	"0.6": {"c57e4958f1c72202b1d364176facc8d182c91053", "0.6.0+3369.gc57e4958f1c7"},
+	"0.7": {"6cf5b843907178fb8a4bbed604c9ea4360f86d0e", "0.7.0+1799071611.g6cf5b8439071"},
 }
 
 // buildPackages builds the deb and rpm packages of the working tree and of the selected earlier release.

@@ -29,7 +29,7 @@ import (
 
 var (
 	debian   = flag.String("debian", "12", "the release of Debian that the hosts run: 12 or 13")
-	release  = flag.String("from", "0.6", "the release of headgate that is upgraded: 0.1, 0.2, 0.3, 0.4, 0.5 or 0.6")
+	release  = flag.String("from", "0.7", "the release of headgate that is upgraded: 0.1 to 0.7")
 	variants = flag.Bool("variants", false, "also run the tests that repeat another one with the rpm or with OpenResty")
 )
 
@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	oldVersion, newVersion = releases[*release].version, os.Getenv("PACKAGE_VERSION")
 	if oldVersion == "" || debianCodenames[*debian] == "" {
-		fmt.Fprintf(os.Stderr, "-debian %s -from %s: write 12 or 13, and 0.1, 0.2, 0.3, 0.4, 0.5 or 0.6\n", *debian, *release)
+		fmt.Fprintf(os.Stderr, "-debian %s -from %s: write 12 or 13, and a release from 0.1 to 0.7\n", *debian, *release)
 		os.Exit(2)
 	}
 	if os.Getenv(labDirEnv) != "" {
