@@ -1,6 +1,8 @@
 package addr
 
 import (
+	"log/slog"
+	"slices"
 	"testing"
 
 	"headgate/test/kit/samples"
@@ -19,6 +21,15 @@ func TestFilesOfReleases(t *testing.T) {
 			if owned, err := parseState(sample); err != nil || len(owned.list()) != want || want == 0 {
 				t.Errorf("%s: got %v, %v; want %d addresses", name, owned, err, want)
 			}
+		}
+	})
+}
+
+func TestInterfaceHistoryOfReleases(t *testing.T) {
+	samples.ForEachReleaseSince(t, "0.7", func(t *testing.T, release samples.Release) {
+		history := loadInterfaceHistory(release.HostPath(t, "state/interfaces.json"), nil, slog.New(slog.DiscardHandler))
+		if !slices.Equal(history.names, []string{"eth0"}) {
+			t.Errorf("the interfaces are %q, want eth0", history.names)
 		}
 	})
 }

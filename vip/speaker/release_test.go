@@ -33,7 +33,7 @@ func statesOfRelease04() map[string]*message {
 	}
 }
 
-// statesOfRelease05 has a message with LoadedConfig, the only field that release 0.5 has added. Release 0.6 has added none.
+// statesOfRelease05 has a message with LoadedConfig, the only field that release 0.5 has added. Later ones have added none.
 func statesOfRelease05() map[string]*message {
 	vip := vipID("192.0.2.10")
 	return map[string]*message{

@@ -25,10 +25,9 @@ var sampleFolders = map[string]string{
 
 // withoutSample gives the reason for each documented path that has no sample. Add files that are newer than samples.Newest here.
 var withoutSample = map[string]string{
-	"/etc/headgate/kubeconfig":          "Kubernetes defines its format",
-	"/var/lib/headgate/interfaces.json": "it is new in 0.7",
-	"/run/headgate/tls/":                "the daemon writes it again from applied.json and includes.json",
-	"/tmp/headgate-acme.sh-*/":          "it is deleted after each challenge",
+	"/etc/headgate/kubeconfig": "Kubernetes defines its format",
+	"/run/headgate/tls/":       "the daemon writes it again from applied.json and includes.json",
+	"/tmp/headgate-acme.sh-*/": "it is deleted after each challenge",
 }
 
 func TestEveryDocumentedFileHasASample(t *testing.T) {

@@ -37,7 +37,7 @@ func listedKeys(section string) []string {
 // testdata/keys-<release>.txt has the keys that each release knows.
 func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
 	var listed []string
-	for _, release := range []string{"0.6", "0.5", "0.4", "0.3", "0.2"} { // each section adds to the keys of the previous sections
+	for _, release := range []string{"0.7", "0.6", "0.5", "0.4", "0.3", "0.2"} { // each section adds to the keys of the previous sections
 		listed = append(listed, listedKeys(downgradeSection(t, release, "Back to "+release))...)
 		known := strings.Fields(string(read(t, "testdata/keys-"+release+".txt")))
 		for _, key := range config.Keys() {

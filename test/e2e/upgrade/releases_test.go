@@ -48,6 +48,10 @@ const release05 = "testdata/0.5"
 //   - run/proxy/upgrade-failure.json is a copy from release05, because its format is unchanged and its reader follows no link.
 const release06 = "testdata/0.6"
 
+// release07 holds the files of release 0.7. Its host had the files of release06 without the state log, and rebuilt its routes from the
+// manifests. It then wrote the backup, interfaces.json and a new binding. The formats of all other files are those of release06.
+const release07 = "testdata/0.7"
+
 var (
 	sample04 = policySample{
 		dir: release04, recordedAt: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC), hosts: 16, routes: 21, gossipKeyID: "be0166d0",
@@ -60,10 +64,14 @@ var (
 		dir: release06, recordedAt: time.Date(2027, time.January, 3, 3, 24, 0, 0, time.UTC), hosts: 18, routes: 24, gossipKeyID: "5dfa9b34",
 		sessionCookies: sample05.sessionCookies, hasLogout: true,
 	}
+	sample07 = policySample{
+		dir: release07, recordedAt: sample06.recordedAt, hosts: 18, routes: 24, gossipKeyID: sample06.gossipKeyID,
+		sessionCookies: sample05.sessionCookies, hasLogout: true,
+	}
 )
 
 func forEachPolicySample(t *testing.T, check func(policySample, *testing.T)) {
-	for _, sample := range []policySample{sample03, sample04, sample05, sample06} {
+	for _, sample := range []policySample{sample03, sample04, sample05, sample06, sample07} {
 		t.Run(filepath.Base(sample.dir), func(t *testing.T) {
 			t.Parallel()
 			check(sample, t)

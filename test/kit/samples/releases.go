@@ -12,10 +12,10 @@ import (
 type Release string
 
 // Newest is the latest release that has samples.
-const Newest Release = "0.6"
+const Newest Release = "0.7"
 
 // releases starts at 0.4, because the earlier releases have samples of only some files, and of no messages.
-func releases() []Release { return []Release{"0.4", "0.5", Newest} }
+func releases() []Release { return []Release{"0.4", "0.5", "0.6", Newest} }
 
 // ForEachRelease runs check as a subtest for every release that has a complete set of samples.
 func ForEachRelease(t *testing.T, check func(*testing.T, Release)) {
