@@ -90,10 +90,9 @@ func (s *session) newInformer(
 func (s *session) newBareInformer(subject string, requests *cache.ListWatch, example runtime.Object) cache.SharedIndexInformer {
 	listWatch := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			// "0" accepts a cache of any age, but a session's lists are taken as proof that the host was current when the session began.
-			if o.ResourceVersion == "0" {
-				o.ResourceVersion = ""
-			}
+			// A list is taken as proof that the host was current. "0" would accept a cache of any age. Any other version, if the list has
+			// pages, would return exactly that old state, from which the next watch expires again.
+			o.ResourceVersion = ""
 			return requests.ListWithContext(ctx, o)
 		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {

@@ -71,19 +71,28 @@ func TestNewSessionsKeepAGrowingPause(t *testing.T) {
 	}
 }
 
-// The resourceVersion "0" lets the server answer from a cache of any age.
+// The resourceVersion "0" lets the server answer from a cache of any age. After a watch has expired, client-go asks for the version that
+// it has seen last, and a server that pages the list then returns exactly that old state.
 func TestAListIsAConsistentRead(t *testing.T) {
 	t.Parallel()
 	server := newFakeServer(t)
-	var lists atomic.Int32
+	var lists, ingressLists atomic.Int32
 	server.setIntercept(func(w http.ResponseWriter, r *http.Request) bool {
 		query := r.URL.Query()
 		if query.Has("sendInitialEvents") {
 			http.Error(w, "no streaming lists", http.StatusUnprocessableEntity)
 			return true
 		}
-		if read, _ := parseResourceRead(r); read.verb == "list" {
+		read, _ := parseResourceRead(r)
+		if read.resource == "ingresses" && read.verb == "watch" && ingressLists.Load() == 1 {
+			http.Error(w, "too old resource version", http.StatusGone)
+			return true
+		}
+		if read.verb == "list" {
 			lists.Add(1)
+			if read.resource == "ingresses" {
+				ingressLists.Add(1)
+			}
 			if version := query.Get("resourceVersion"); version != "" {
 				t.Errorf("%s are listed with the resourceVersion %q", read.resource, version)
 			}
@@ -91,6 +100,7 @@ func TestAListIsAConsistentRead(t *testing.T) {
 		return false
 	})
 	server.startSynced(t, Config{})
+	within(t, 20*time.Second, "the Ingresses are listed again", func() bool { return ingressLists.Load() > 1 })
 	if lists.Load() < 5 {
 		t.Errorf("only %d lists were requested", lists.Load())
 	}

@@ -106,8 +106,9 @@ func kubeconfigWithServer(t *testing.T, kubeconfig, server string, ca []byte) st
 // The test uses the roles for a single namespace, to show that failover works with the fewest permissions.
 func TestAnotherAPIServerTakesOver(t *testing.T) {
 	t.Parallel()
-	cluster := apiserver.Start(t)
+	cluster := apiserver.Start(t, apiserver.WithoutStreamingLists())
 	shop := cluster.Namespace(t, "shop")
+	cluster.FillPagesOfRoutesAndPods(t, shop)
 	first := newControlPlaneNode(t, cluster, "127.0.0.1:0")
 	second := newControlPlaneNode(t, cluster, "127.0.0.3:0") // must work although this IP is not in the API server's certificate
 	_, port, _ := net.SplitHostPort(second.Addr().String())

@@ -145,8 +145,9 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 
 func TestSnapshotSurvivesAPIServerOutage(t *testing.T) {
 	t.Parallel()
-	cluster := apiserver.Start(t)
+	cluster := apiserver.Start(t, apiserver.WithoutStreamingLists())
 	shop := cluster.Namespace(t, "shop")
+	cluster.FillPagesOfRoutesAndPods(t, shop)
 	cluster.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test"))
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath})
 	before := awaitCurrentSnapshot(t, source)

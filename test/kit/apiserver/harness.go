@@ -72,6 +72,11 @@ func WithPods() Option { return func(o *options) { o.runPods = true } }
 // WithDualStack lets Services have IPv6 addresses, too.
 func WithDualStack() Option { return func(o *options) { o.flags = append(o.flags, "--dual-stack") } }
 
+// WithoutStreamingLists makes clients list in pages, as they must up to Kubernetes 1.31 and in 1.33.
+func WithoutStreamingLists() Option {
+	return func(o *options) { o.flags = append(o.flags, "--no-streaming-lists") }
+}
+
 // WithImage runs binary for each pod whose full image name matches pattern, in the syntax of path.Match.
 func WithImage(pattern, binary string) Option {
 	return func(o *options) {

@@ -26,12 +26,13 @@ const (
 )
 
 type clusterFlags struct {
-	dir       string
-	port      int
-	ephemeral bool
-	dualStack bool
-	pods      bool
-	images    *images
+	dir        string
+	port       int
+	ephemeral  bool
+	dualStack  bool
+	plainLists bool
+	pods       bool
+	images     *images
 }
 
 func parseClusterFlags(args []string) (clusterFlags, error) {
@@ -42,6 +43,7 @@ func parseClusterFlags(args []string) (clusterFlags, error) {
 	flags.IntVar(&f.port, "port", 0, "API server `port` on 127.0.0.1; 0 takes the one last used in --dir, else a free one")
 	flags.BoolVar(&f.ephemeral, "ephemeral", false, "remove --dir when stdin closes; SIGTERM keeps it")
 	flags.BoolVar(&f.dualStack, "dual-stack", false, "give Services IPv6 addresses, too")
+	flags.BoolVar(&f.plainLists, "no-streaming-lists", false, "refuse streaming lists, as Kubernetes does up to 1.31 and in 1.33")
 	flags.BoolVar(&f.pods, "pods", false, "run pods of known images as local processes")
 	f.images = imageFlag(flags)
 	if err := flags.Parse(args); err != nil {
@@ -104,7 +106,11 @@ type serveConfig struct{ dir, url, kubeconfig, etcd string }
 func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys pki, cfg serveConfig) error {
 	apiCtx, stopAPI := context.WithCancel(context.WithoutCancel(ctx)) // outlives ctx, so that the API server stops last
 	defer stopAPI()
-	server, err := newAPIServer(apiCtx, listener, apiServerFlags(keys, cfg.etcd, flags.serviceRanges()))
+	args := apiServerFlags(keys, cfg.etcd, flags.serviceRanges())
+	if flags.plainLists {
+		args = append(args, "--feature-gates=WatchList=false")
+	}
+	server, err := newAPIServer(apiCtx, listener, args)
 	if err != nil {
 		return err
 	}
