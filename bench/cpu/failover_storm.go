@@ -26,7 +26,7 @@ const (
 // failoverStorm implements `make bench-failover-storm`. After a failover, all clients reconnect at once to a standby host that has
 // served nothing so far. The benchmark compares the cost of this storm of TLS handshakes in headgate and in HAProxy.
 func failoverStorm(ctx context.Context, opts options, results *scenarioResults) error {
-	results.budgets = map[string]float64{"cpu_haproxy": 1.5} // headgate may use at most 1.5 times the CPU time of HAProxy.
+	results.budgets = map[string]float64{"cpu_haproxy": 1.15}
 	results.notes = []string{
 		fmt.Sprintf("%d clients of %d hosts with RSA chains; each makes a full handshake and one request", stormClients, stormHostnames),
 		fmt.Sprintf("headgate's %d workers share one core; the peer is HAProxy with one thread on that core", opts.workers),

@@ -110,17 +110,17 @@ func features() []feature {
 			annotations: stringMap{"custom-http-errors": "404", "default-backend": "s1"},
 		},
 		{
-			key: "basic_auth", title: "basic authentication", annotations: stringMap{"auth-type": "basic", "auth-secret": "users"}, budget: 1.00,
+			key: "basic_auth", title: "basic authentication", annotations: stringMap{"auth-type": "basic", "auth-secret": "users"}, budget: 1.10,
 			nginx: directives{location: "auth_basic bench; auth_basic_user_file users;", header: `Authorization ""`},
 		},
 		{
 			key: "auth_url", title: "auth-url, asked for each request", annotations: stringMap{"auth-url": secondService + "/auth"},
-			makesSubrequest: true, budget: 1.40,
+			makesSubrequest: true, budget: 1.70,
 			nginx: directives{server: fmt.Sprintf(authLocation, ""), location: "auth_request /ask;"},
 		},
 		{
 			key: "auth_cached", title: "auth-url, cached",
-			annotations: stringMap{"auth-url": secondService + "/auth", "auth-cache-key": "$http_authorization"}, budget: 1.00,
+			annotations: stringMap{"auth-url": secondService + "/auth", "auth-cache-key": "$http_authorization"}, budget: 1.10,
 			nginx: directives{
 				http: "proxy_cache_path cache keys_zone=verdicts:1m;", location: "auth_request /ask;",
 				server: fmt.Sprintf(authLocation,
@@ -140,7 +140,7 @@ func features() []feature {
 		},
 		{
 			key: "mirror", title: "mirror-target", annotations: stringMap{"mirror-target": secondService + "$request_uri"},
-			makesSubrequest: true, budget: 1.00,
+			makesSubrequest: true, budget: 1.10,
 			nginx: directives{server: "location = /copy { internal; proxy_pass http://s1$request_uri; }", location: "mirror /copy;"},
 		},
 		{

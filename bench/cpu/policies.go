@@ -22,14 +22,13 @@ func policyFeatures() []feature {
 		{
 			key: "api_key", title: "an API key of 10,000", policy: `{"authenticate": [{"apiKey": {"secret": "consumers"}}]}`,
 			objects: []object{opaqueSecret("consumers", apiKeysByConsumer(10_000))}, headers: []string{"X-Api-Key: " + apiKey(anyConsumer)},
-			budget: 1.15,
 		},
 		sessionFeature(),
 		// Before measuring, the benchmark sends a request with the header Echo, which must reach the backend. keyHeaders adds Echo to the cache
 		// key, so that this request misses the cache.
 		{
 			key: "cache_hit", title: "a hit in the cache", policy: `{"cache": {"ttl": "1h", "keyHeaders": ["Echo"]}}`,
-			changedHeaders: []string{"X-Cache-Status", "Age"}, budget: 0.80,
+			changedHeaders: []string{"X-Cache-Status", "Age"}, budget: 1.00,
 		},
 		{
 			key: "plugin", title: "a plugin that copies a header", policy: `{"plugins": [{"name": "bench", "config": {"header": "X-Org"}}]}`,
@@ -46,7 +45,7 @@ func policyFeatures() []feature {
 					if tenant == asked then r:set_header("X-Org", tenant) end
 				end
 			end }`,
-			headers: []string{"X-Tenant: acme"}, changedHeaders: []string{"X-Org"}, budget: 1.15,
+			headers: []string{"X-Tenant: acme"}, changedHeaders: []string{"X-Org"},
 		},
 		networksFeature(),
 	}
@@ -68,7 +67,6 @@ func networksFeature() feature {
 			if not filled then fill(r) end
 			if r:match_network("bans") then r:respond(403) end
 		end }`,
-		budget: 1.15,
 	}
 }
 

@@ -21,7 +21,7 @@ func protectedRow(id *tlsIdentity) row {
 	return row{
 		key: "site_protected", title: "a web site with login, rate limit and headers / without", site: loggedIn,
 		load: visitorLoadWithLongWarmUp(),
-		base: startHeadgate, budget: 1.25,
+		base: startHeadgate, budget: 1.20,
 		candidate: func(ctx context.Context, target side) (runningProxy, error) {
 			target.site.feature = &protection
 			return startHeadgate(ctx, target)

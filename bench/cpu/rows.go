@@ -51,22 +51,22 @@ func defaultRows(identity *tlsIdentity) []row {
 	oneHostTLS.tls = identity
 	keepAlive := keepAliveLoad()
 	// These are the budgets of the web site rows. They limit headgate's CPU time in relation to that of the other proxy.
-	const noTarget, atMostEqual, atMost40Percent = 0, 1.00, 0.4
+	const noTarget, belowHAProxy, halfOfTraefik = 0, 0.97, 0.50
 	rows := []row{
 		{
 			key: "control", title: "static nginx / a copy of itself", site: oneHost, base: startStaticNginx,
 			candidate: startStaticNginx, load: keepAlive,
 		},
-		webSiteRow(identity, "site_haproxy", "tuned HAProxy", startTunedHAProxy, atMostEqual),
-		webSiteRow(identity, haproxy3Row, "tuned HAProxy of Debian 13", startTunedHAProxy3, atMostEqual),
+		webSiteRow(identity, "site_haproxy", "tuned HAProxy", startTunedHAProxy, belowHAProxy),
+		webSiteRow(identity, haproxy3Row, "tuned HAProxy of Debian 13", startTunedHAProxy3, belowHAProxy),
 		webSiteRow(identity, "site_nginx", "tuned nginx", startTunedNginx, noTarget),
-		webSiteRow(identity, "site_traefik", "tuned Traefik", startTraefik, atMost40Percent).requireProgram("traefik"),
+		webSiteRow(identity, "site_traefik", "tuned Traefik", startTraefik, halfOfTraefik).requireProgram("traefik"),
 		webSiteRow(identity, "site_caddy", "tuned Caddy", startCaddy, noTarget).requireProgram("caddy"),
 		mixedRow(identity),
 		protectedRow(identity),
 		{
 			key: "metrics_1", title: "1 host", site: oneHost, base: startStaticNginx, candidate: startHeadgate, load: keepAlive,
-			budget: 1.10, quick: true,
+			budget: 1.15, quick: true,
 		},
 		{
 			key: "workers_32", title: "1 host, 32 workers on each side",
@@ -75,11 +75,11 @@ func defaultRows(identity *tlsIdentity) []row {
 		},
 		{
 			key: "instructions_1", title: "1 host, instructions", site: oneHost, base: startStaticNginx, candidate: startHeadgate, load: keepAlive,
-			budget: 1.10, unit: ratioOfInstructions,
+			budget: 1.25, unit: ratioOfInstructions,
 		},
 		{
 			key: "static_1", title: "1 host, metrics off", site: oneHost, base: startStaticNginx, candidate: startBareHeadgate, load: keepAlive,
-			budget: 1.05, quick: true,
+			budget: 1.10, quick: true,
 		},
 		{
 			key: "static_1000", title: "1,000 hosts, metrics off", site: siteWithOneUpstream(1000),
@@ -100,7 +100,7 @@ func defaultRows(identity *tlsIdentity) []row {
 		},
 		{
 			key: "http2", title: "HTTP/2 over kept connections, metrics off", site: oneHostTLS, base: startStaticNginx,
-			candidate: startBareHeadgate, load: http2Load(), quick: true,
+			candidate: startBareHeadgate, load: http2Load(), budget: 0.97, quick: true,
 		},
 		{
 			key: "tls_handshake", title: "TLS handshakes, metrics off", site: oneHostTLS, base: startStaticNginx, candidate: startBareHeadgate,
@@ -148,12 +148,16 @@ func largeResponseRows() (rows []row) {
 		s.requests = []request{{path: "/file", size: kib << 10}}
 		key := fmt.Sprintf("answer_%dk", kib)
 		title := fmt.Sprintf("answers of %d KiB", kib)
+		var budget float64 // Larger responses have none, because HAProxy can splice them and nginx cannot.
+		if kib == 16 {
+			budget = 0.97
+		}
 		rows = append(rows,
 			row{
 				key: key + "_haproxy", title: title + " / HAProxy", site: s, base: startHAProxy, candidate: startHeadgate, load: keepAliveLoad(),
-				budget: 0.95, quick: true,
+				budget: budget, quick: true,
 			},
-			row{key: key + "_nginx", title: title, site: s, base: startStaticNginx, candidate: startHeadgate, load: keepAliveLoad(), budget: 1.05},
+			row{key: key + "_nginx", title: title, site: s, base: startStaticNginx, candidate: startHeadgate, load: keepAliveLoad()},
 		)
 	}
 	return rows

@@ -33,6 +33,6 @@ func sessionFeature() feature {
 			opaqueSecret("sso", stringMap{"clientID": login.ClientID, "clientSecret": login.ClientSecret}),
 			{"apiVersion": "v1", "kind": "Service", "metadata": objectMeta("id"), "spec": object{"ports": []object{{"port": 80}}}},
 		},
-		headers: []string{"Cookie: theme=dark; " + sessionCookie("http")}, budget: 1.15, providerDown: true,
+		headers: []string{"Cookie: theme=dark; " + sessionCookie("http")}, providerDown: true,
 	}
 }

@@ -37,7 +37,7 @@ type tailLab struct {
 
 // tailLatency implements `make bench-tail-latency`. Only headgate is scraped and gets changes of endpoints.
 func tailLatency(ctx context.Context, opts options, results *scenarioResults) error {
-	results.budgets = map[string]float64{"p999_haproxy": 2, "p999_control": 2}
+	results.budgets = map[string]float64{"p99_haproxy": 1.2, "p999_haproxy": 1.5, "p999_control": 1.5}
 	results.notes = []string{
 		"200 hosts, responses of 1 KiB, one worker; the peer is a static HAProxy, and the control a copy of it",
 		fmt.Sprintf("the proxies take rounds of %s on one core, at 1/%d of the capacity of the whole lab", tailRoundTime, capacityDivisor),

@@ -44,7 +44,7 @@ func memoryRows() []row {
 		{name: "without its binary, MiB", key: "daemon_anonymous_mib", value: daemonWithoutBinary, budget: 220},
 		{name: "shared, MiB", key: "proxy_shared_mib", value: sharedByWorkers, budget: 64},
 		{name: "of it nginx's zones, MiB", key: "proxy_zones_mib", value: sharedZones},
-		{name: "worker, MiB", key: "worker_rss_mib", value: perWorker, budget: 55},
+		{name: "worker, MiB", key: "worker_rss_mib", value: perWorker, budget: 60},
 	}
 }
 

@@ -99,7 +99,7 @@ func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 				overridesRequestHeaders := p.PeerHost || p.Tuning.Headers
 				if overridesRequestHeaders {
 					c.writeHeaderDefaults(w, p)
-					c.writeRequestHeaders(w, c.backendRequestHeadersOf(p))
+					writeRequestHeaders(w, c.backendRequestHeadersOf(p))
 				}
 				if p.Steps {
 					w.lines(runFilters, "log_by_lua_block { headgate.end_steps() }")

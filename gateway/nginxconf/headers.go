@@ -52,51 +52,9 @@ func (c conf) backendRequestHeadersOf(p profile) []header {
 	return headers
 }
 
-func (c conf) writeRequestHeaders(w *writer, headers []header) {
-	standard := c.standardHeaders()
-	constantSchemeAndPort := c.listener != nil && !c.trustsProxies()
-	isLongEnough := len(headers) >= len(standard)
-	canJoin := constantSchemeAndPort && isLongEnough && slices.Equal(headers[:len(standard)], standard)
-	headers = withUpgrade(headers)
-	if canJoin {
-		standardCount := len(standard) + 2 // plus Upgrade and Connection
-		headers = append(joinHeaders(headers[:standardCount]), headers[standardCount:]...)
-	}
-	writeProxySetHeaders(w, headers)
-}
-
-func withUpgrade(headers []header) []header {
-	return slices.Insert(headers, 1, header{"Upgrade", literal("$headgate_upgrade")}, header{"Connection", literal("$headgate_connection")})
-}
-
-func writeProxySetHeaders(w *writer, headers []header) {
-	for _, h := range headers {
+func writeRequestHeaders(w *writer, headers []header) {
+	upgrade := []header{{"Upgrade", literal("$headgate_upgrade")}, {"Connection", literal("$headgate_connection")}}
+	for _, h := range slices.Concat(headers[:1], upgrade, headers[1:]) {
 		w.directive("proxy_set_header", h.name, h.value)
 	}
-}
-
-// joinHeaders packs the standard headers into the value of the first header, Host, separated by line breaks. That saves time, because nginx
-// is slow to evaluate a proxy_set_header: Lua builds all headers in the time that one directive takes. A shortened result looks like this:
-//
-//	proxy_set_header Host "$hg_head\r\nX-Forwarded-Port: 443\r\nX-Scheme: https";
-//	proxy_set_header X-Forwarded-Port "";
-//	proxy_set_header X-Scheme "";
-//
-// Lua fills $hg_head with the host, followed by the headers whose values vary by request. The directives with empty values remove any such
-// headers that the client has sent.
-func joinHeaders(standard []header) []header {
-	const empty = literal(`""`)
-	const quote = literal(`"`)
-	hostValue := join{literal("$hg_head")}
-	result := make([]header, len(standard))
-	for i, h := range standard {
-		result[i] = header{h.name, empty}
-		valueText := h.value.appendTo(nil)
-		isVariable := valueText[0] == '$'
-		if h.value != empty && !isVariable { // a header with a variable value is left to Lua
-			hostValue = append(hostValue, literal(`\r\n`), h.name, literal(": "), h.value)
-		}
-	}
-	result[0].value = join{quote, hostValue, quote}
-	return result
 }

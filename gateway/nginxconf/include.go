@@ -206,7 +206,7 @@ func (c conf) writeLocationIncludes(w *writer, p profile) {
 	// A location with any proxy_set_header directive inherits none from the server block. An include may have one, so repeat ours here,
 	// unless the location has written them already.
 	if !p.setsOwnHeaders() {
-		c.writeRequestHeaders(w, c.serverHeaders())
+		writeRequestHeaders(w, c.serverHeaders())
 	}
 	c.writeIncludes(w, LocationContext)
 }

@@ -20,7 +20,7 @@ func (c conf) renderFile(generation name) []byte {
 		c.writeTLSSettings(w)
 		c.declareVariables(w)
 		c.writeCacheZones(w)
-		c.writeRequestHeaders(w, c.backendHeaders())
+		writeRequestHeaders(w, c.backendHeaders())
 		w.lines("")
 		c.writePools(w)
 		c.writeAutoHTTP(w)

@@ -160,12 +160,8 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 	if p.HTTP10 {
 		w.lines("proxy_http_version 1.0;")
 	}
-	if p.Cache {
-		// Normally, Lua builds the headers for the backend on every request. That work would be wasted on a cache hit.
-		// So use plain proxy_set_header directives here, which nginx evaluates only on a cache miss.
-		writeProxySetHeaders(w, withUpgrade(c.backendRequestHeadersOf(p)))
-	} else if p.setsOwnHeaders() {
-		c.writeRequestHeaders(w, c.backendRequestHeadersOf(p)) // a location that sets one header must repeat all of them
+	if p.setsOwnHeaders() {
+		writeRequestHeaders(w, c.backendRequestHeadersOf(p)) // a location that sets one header must repeat all of them
 	}
 	writeResponseBuffers(w, "proxy", p)
 	writeCacheDirectives(w, p)

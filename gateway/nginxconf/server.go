@@ -45,7 +45,7 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 	// Without a trusted proxy in front, headers such as X-Forwarded-Proto are constants for this listener, so write them here.
 	// With such a proxy, the server inherits the headers of the http block, which use variables.
 	if !c.trustsProxies() {
-		c.writeRequestHeaders(w, c.serverHeaders())
+		writeRequestHeaders(w, c.serverHeaders())
 	}
 	c.writeServerIncludes(w)
 	c.writeDefaultLocation(w, "/")

@@ -26,13 +26,11 @@ func (c conf) declareVariables(w *writer) {
 	c.declareHostVariable(w)
 	// These maps compute request headers:
 	//   - $hg_id is the generated request ID.
-	//   - $hg_head is the value of Host, to which Lua may append further header lines.
 	//   - $headgate_upgrade forwards Upgrade only over HTTP/1.1, and never for h2c, which would let a client bypass routing.
 	//   - $hg_loop is the next CDN-Loop header, and is empty once the request has passed through headgate five times.
 	w.lines(
 		`map "" $hg_id { default $request_id; }`,
-		`map "" $hg_head { default $headgate_host; }`,
-		`map "$hg_pool$headgate_upstream$headgate_policy$hg_head$hg_id$headgate_cookie`+
+		`map "$hg_pool$headgate_upstream$headgate_policy$hg_id$headgate_cookie`+
 			`$host$uri$request_uri$request_method$request_length$binary_remote_addr"`,
 		`    $headgate_declared { default `+
 			`"$headgate_cookie_path$headgate_peer$headgate_peer_host$headgate_log$headgate_server_addr$content_length"; }`,

@@ -7,7 +7,6 @@
 --   2. Headers that start with one of PREFIXES. nginx.conf cannot match a prefix, so these always need Lua.
 --   3. Look-alikes, such as X_Real_IP, which a CGI backend cannot tell from X-Real-IP.
 local ffi = require "ffi"
-local is_special_header = require("headgate.http.request_head").needs_special_handling
 
 local byte, ffi_string, sub = string.byte, ffi.string, string.sub
 
@@ -24,7 +23,7 @@ local HANDLED_BY_NGINX = {
     ["x-forwarded-for"] = true, ["x-forwarded-host"] = true, ["x-forwarded-port"] = true,
     ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
 }
-local LETTER_X, LETTER_S = byte("x"), byte("s")
+local LETTER_X, LETTER_S, LETTER_U = byte("x"), byte("s"), byte("u")
 local BYTE_VALUES = 256
 
 --- This cheap test rules out the usual headers of browsers without creating a Lua string.
@@ -95,9 +94,7 @@ end
 --   prefixes_only  true to skip the configured names, because nginx.conf removes them; never true if a trusted proxy is configured
 --   r              the request object that receives the removed values, or nil
 --
--- The result of remove() does not say what was removed. The caller must also handle four "special" headers: Upgrade, X-Request-ID,
--- X-Forwarded-For and X-Forwarded-Host. remove() visits every header anyway, so it returns true if the request certainly has none of them.
--- That saves the caller a second search.
+-- remove() visits every header anyway, so it returns true if the request certainly has no Upgrade header. That saves the caller a search.
 function _M.new(deps)
     local get_variable, clear_header, list_headers = deps.get, deps.clear, deps.list
     -- A fingerprint combines the length and the first letter of a name. It rules out most headers without creating a Lua string.
@@ -109,13 +106,13 @@ function _M.new(deps)
 
     return function(prefixes_only, r)
         if deps.trusts and not prefixes_only and get_variable("headgate_trusted") == "1" then
-            return false -- no header was visited, so the request may have a special header
+            return false -- no header was visited, so the request may have an Upgrade header
         end
         local headers, n = list_headers()
-        local no_special_headers = true
+        local lacks_upgrade = true
         for i = 0, n - 1 do
             local c_name = headers[i].key
-            no_special_headers = no_special_headers and not is_special_header(c_name)
+            lacks_upgrade = lacks_upgrade and not (c_name.len == #"upgrade" and c_name.data[0] == LETTER_U)
             local maybe_prefixed = may_have_prefix(c_name)
             local maybe_forged = maybe_prefixed
             if not maybe_prefixed and not prefixes_only then
@@ -132,7 +129,7 @@ function _M.new(deps)
                 end
             end
         end
-        return no_special_headers
+        return lacks_upgrade
     end
 end
 

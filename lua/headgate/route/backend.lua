@@ -55,7 +55,6 @@ function _M.new(context, deps)
     local reject_unavailable = context.responses.reject_unavailable
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
-    local write_backend_headers = context.headers.write
     local passes_load_shedding = context.shedding and context.shedding.admit_to_backend
     local upstreams = deps.upstreams
     local rewrite_target = deps.rewrite_target
@@ -107,16 +106,11 @@ function _M.new(context, deps)
 
     --- Send "Connection: close" to the backend, for a connection that will not be reused.
     -- The backend then closes first, so the socket does not stay in TIME_WAIT here, where it would block a source port.
-    local function announce_close(r)
+    local function announce_close()
         -- Keep a Connection header that has already been chosen, for example for a WebSocket upgrade.
-        if get("headgate_connection") ~= "" then
-            return false
+        if get("headgate_connection") == "" then
+            var.headgate_connection = "close"
         end
-        var.headgate_connection = "close"
-        if r then
-            r.connection = true -- tells request_head.lua that the header was set explicitly
-        end
-        return true
     end
 
     function self.forward(host, route, captures, path, scheme, matched_version, r)
@@ -210,21 +204,20 @@ function _M.new(context, deps)
             target = rewrite_target(route, captures, path) or nil
         end
         local must_close = must_close_connection(upstream.runtime)
-        local sends_connection_close = must_close and announce_close(r)
-        -- The headers are "plain" if none of them needs special handling.
-        local has_plain_headers = r and r.has_plain_headers
+        if must_close then
+            announce_close()
+        end
+        local lacks_upgrade = r and r.lacks_upgrade
         if not r then
             -- Remove the forwarding headers that the client may have forged. Usually nginx.conf clears the well-known ones, and
             -- remove_forged can skip those. The exceptions are gateways with trusted proxies, and some profiles.
             local has_trusted_proxies = scheme == "forwarded" -- such a gateway passes this word in place of "http" or "https"
             local cleared_by_nginx = not has_trusted_proxies and not profiles_keeping_client_headers[route.profile or ""]
-            has_plain_headers = remove_forged(cleared_by_nginx)
+            lacks_upgrade = remove_forged(cleared_by_nginx)
             set_request_id()
-            local still_plain = not sends_connection_close and has_plain_headers
-            write_backend_headers(still_plain)
         end
-        -- Plain headers rule out an upgrade, and a request that X-Accel-Redirect has restarted was counted at its first dispatch.
-        if metrics and not has_plain_headers and not handover.upstream() then
+        -- A request that X-Accel-Redirect has restarted was counted at its first dispatch.
+        if metrics and not lacks_upgrade and not handover.upstream() then
             metrics:track_upgrade()
         end
         if body_bytes < 0 and route.maxBody then
@@ -237,7 +230,7 @@ function _M.new(context, deps)
             -- Say which responses get the longer timeout: "unsized" means all responses without a Content-Length. If the user has set a
             -- timeout (fixedTimeout), only event streams get it.
             handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
-            local is_upgrade = not has_plain_headers and (get("headgate_upgrade") or "") ~= ""
+            local is_upgrade = not lacks_upgrade and (get("headgate_upgrade") or "") ~= ""
             if is_upgrade then
                 balancer_settings = TUNNEL_POLICY_PREFIX .. (balancer_settings or "")
             end

@@ -219,8 +219,7 @@ function _M.new(deps)
         end
     end
 
-    --- @tparam boolean|nil has_plain_headers true if the request is known to have no header that needs special handling, such as Upgrade
-    local function run_request_hooks(r, has_plain_headers)
+    local function run_request_hooks(r)
         local router_functions, route = r.phase, r.route
         local plan = route.plan
         local responded = respond_before_checks(r, plan) or access.run(r, access.ROUTE)
@@ -266,10 +265,6 @@ function _M.new(deps)
         if not responded and plan.ready then
             plan.ready(r)
         end
-        -- Write the headers of the backend request. With caching, nginx writes them itself, and only on a miss.
-        if not r.cache then
-            router_functions.write_head(has_plain_headers, r)
-        end
     end
 
     function self.run()
@@ -297,8 +292,7 @@ function _M.new(deps)
             return false
         end
         requests[get_request_key()] = nil -- unregister the request, so that nginx's later phases run no hooks
-        local has_plain_headers = r.has_plain_headers
-        run_request_hooks(r, has_plain_headers)
+        run_request_hooks(r)
         -- The filters are done, but the request may need the internal redirect after all. r.needs_profile is set if a plugin has made a
         -- change that works only in the route's location, such as a new body. The filters do not run again in that location, because the
         -- request was unregistered above.

@@ -51,7 +51,7 @@ function _M.new(context, deps)
         ngx = ngx, get = get, set = context.variables.set, clients = deps.clients,
         answer = send_error, lack_backend = responses.reject_unavailable, reject_if_ambiguous = reject_if_ambiguous,
         redirect_to_https = responses.redirect_to_https, redirect_to_origin = responses.redirect_to_origin,
-        forward = forward, divert = deps.backend.divert, write_head = context.headers.write,
+        forward = forward, divert = deps.backend.divert,
         note = explain and explain.note,
     }
 
@@ -61,7 +61,7 @@ function _M.new(context, deps)
             listener = scheme,
             stamp = stamp, phase = router_functions, explaining = explain and true,
             -- The next two fields are set later. Listing them here also makes the table large enough for the fields that filters add.
-            has_plain_headers = false,
+            lacks_upgrade = false,
             runner = false,
         }
     end
@@ -85,7 +85,7 @@ function _M.new(context, deps)
         end
         -- The ambiguity check and snippets need to know what the client has sent, so for them the removed values are saved in r.
         local save_values_in = (maybe_ambiguous or has_snippets) and r
-        r.has_plain_headers = remove_forged_headers(SKIP_NONE, save_values_in)
+        r.lacks_upgrade = remove_forged_headers(SKIP_NONE, save_values_in)
         filters.enter(r)
         -- If any route of this host has a login, no backend of the host may see the session cookie.
         local cookies_already_removed = r.sent_cookies -- filters.enter has done that if this route has the login itself

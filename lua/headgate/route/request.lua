@@ -13,7 +13,7 @@
 --   limited    picks locations for concurrency limits (limited.lua); nil if there are no limits, and for `headgate explain`
 --   uploads    decides whether to stream a body (uploads.lua); nil for `headgate explain`
 --   responses  sends errors and redirects (responses.lua)
---   headers    has the functions remove_forged, find, set_request_id and write, which work on request headers
+--   headers    has the functions remove_forged, find and set_request_id, which work on request headers
 --   metrics    counts requests (telemetry/metrics.lua); nil to count nothing
 --   explain    records the decisions for `headgate explain` (explain.lua); nil for real clients
 local forwarded_host = require "headgate.http.forwarded_host"

@@ -24,7 +24,6 @@ local function run(route)
         report = { failed = function(_, _, why) record_call(why) end },
     })
     local phase = {
-        write_head = function() end,
         answer = record_call,
         forward = function() record_call("forward") end,
         clients = { get = function() end },

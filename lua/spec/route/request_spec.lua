@@ -79,7 +79,7 @@ local function run(options)
         headers = {
             -- The argument is true if nginx.conf already clears the well-known forwarding headers, so that Lua skips them.
             remove_forged = function(cleared_by_nginx) result.stripped_forwarding_headers = not cleared_by_nginx end,
-            set_request_id = function() result.has_request_id = true end, write = function() end,
+            set_request_id = function() result.has_request_id = true end,
         },
         responses = responses.new({ ngx = ngx, get = get, settings = settings }),
         handover = handover, metrics = options.metrics,

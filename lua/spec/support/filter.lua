@@ -134,7 +134,6 @@ return function(filter_configs, options)
             result.status = 503
             return true
         end,
-        write_head = noop,
         divert = function(_, upstream_id)
             result.backend = upstream_id
             return true

@@ -100,10 +100,9 @@ func (p *testProxy) sendRawHTTP2(path string, headers []hpack.HeaderField) (body
 	}
 }
 
-// Client input must not be able to inject headers. That is a risk on an ordinary route, where Lua joins the headers for the backend into
-// one string. On a route that overrides the Host, nginx writes each header separately, so such a route serves as the reference.
-// For random client input, both routes must give the backend the same headers.
-func TestJoinedHeaders(t *testing.T) {
+// Client input must not be able to inject headers. A route that overrides the Host has a list of headers of its own, and Lua instead of
+// nginx removes the forged ones. For random client input, it must give the backend the same headers as an ordinary route.
+func TestClientsCannotInjectHeaders(t *testing.T) {
 	t.Parallel()
 	referenceRoute := newRoute(model.PathPrefix, "/apart", "d/a/80")
 	referenceRoute.PeerHost = "a.internal"
@@ -140,6 +139,9 @@ func TestJoinedHeaders(t *testing.T) {
 		hostDiffers := got != nil && !slices.Contains(want, "X-Forwarded-Host: "+host)
 		if !slices.Equal(got, want) || hostDiffers {
 			t.Fatalf("%q:\n got %q with the Host %q\nwant %q", headers, got, host, want)
+		}
+		if slices.ContainsFunc(got, func(line string) bool { return strings.ContainsAny(line, "\r\n") }) {
+			t.Fatalf("%q: a header of the backend has a line break: %q", headers, got)
 		}
 		if got != nil {
 			served++

@@ -9,9 +9,12 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"headgate/bench/load"
+	"headgate/lua"
 	"headgate/test/kit/product"
 )
 
@@ -86,4 +89,48 @@ func TestRequestsInProgressSurviveANewDaemon(t *testing.T) {
 	finishDeniedRequest(http.StatusForbidden)
 	sendAndExpect("for-bob", http.StatusOK)
 	sendAndExpect("quota", http.StatusTooManyRequests)
+}
+
+// An nginx.conf names the Lua files of its own release, so the running one must still load after a new daemon has written other files.
+// Old and new workers must then give the backend the same headers. HEADGATE_TEST_FIRST_HOST makes this test an upgrade too.
+func TestTheFirstReloadOfANewDaemonLosesNoRequest(t *testing.T) {
+	t.Parallel()
+	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h := r.Header
+		_, _ = fmt.Fprint(w, r.Host, h["X-Forwarded-Host"], h["X-Real-Ip"], h["X-Forwarded-For"], h["X-Forwarded-Proto"], len(h["X-Request-Id"]))
+	}))
+	t.Cleanup(backend.Close)
+	g := product.NewGateway(t, "")
+	g.Write("all.yaml", product.Class("headgate"), product.Service{Name: "web", Namespace: "shop"}.At(backend.Listener.Addr().String()),
+		ingressWithPolicy("filtered", "limits: [{requests: 1000000, per: second}]"),
+		`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: plain, namespace: shop},
+ spec: {ingressClassName: headgate, defaultBackend: {service: {name: web, port: {number: 80}}}}}`)
+	g.Binary = cmp.Or(os.Getenv("HEADGATE_TEST_FIRST_HOST"), product.Binary())
+	g.Start()
+	master := g.Settle(t).Proxy.MasterPID
+	oldConf := g.NginxConf()
+	clients := load.StartClients(t.Context(), load.Config{
+		Address: g.HTTP, Rate: 400, Workers: 8,
+		URL: func(n int64) string { return "http://" + []string{"plain", "filtered"}[n%2] },
+		IsSuccess: func(r load.Response) bool {
+			return r.Expect(fmt.Sprintf("%s[%[1]s] [127.0.0.1] [127.0.0.1] [http] 1", strings.TrimPrefix(r.URL, "http://"))) == nil
+		},
+	})
+	product.Must(t, clients.Await(100, product.WaitTimeout))
+
+	g.Kill()
+	product.Must(t, lua.Write(g.Path("run/lua")))
+	product.Must(t, syscall.Kill(master, syscall.SIGHUP))
+	product.Must(t, clients.Await(200, product.WaitTimeout))
+
+	g.Binary = product.Binary()
+	g.Configure("clientBodyTimeout: 47s") // forces a reload even between two daemons of one release
+	g.Start()
+	if now := g.Settle(t).Proxy.MasterPID; now != master || g.NginxConf() == oldConf {
+		t.Errorf("want a reload of the master %d with a new nginx.conf; the master is now %d", master, now)
+	}
+	product.Must(t, clients.Await(200, product.WaitTimeout))
+	if result := clients.Stop(); result.Failed > 0 {
+		t.Errorf("%d of %d requests failed, first %s", result.Failed, result.Requests, result.FirstFailure)
+	}
 }

@@ -36,7 +36,6 @@ function _M.new(pdk)
         -- other requests.
         if conf.connection and get("headgate_upgrade") == "" then
             ngx.var.headgate_connection = conf.connection
-            r.connection = true
         end
     end
 

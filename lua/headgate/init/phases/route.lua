@@ -23,7 +23,6 @@ local overload = require "headgate.init.parts.overload"
 local passthrough = require "headgate.listener.passthrough"
 local quic_stream = require "headgate.ffi.quic_stream"
 local request = require "headgate.route.request"
-local request_head = require "headgate.http.request_head"
 local responses = require "headgate.route.responses"
 local rewrite_target = require "headgate.route.rewrite_target"
 local routing = require "headgate.init.parts.routing"
@@ -81,10 +80,7 @@ local function new_route_handler(deps)
         responses = responses.new({
             ngx = ngx, get = get_variable, settings = settings, re_find = find_or_respond_503,
         }),
-        headers = {
-            remove_forged = remove_forged_headers, find = headers.find, set_request_id = request_ids.set,
-            write = deps.write_backend_headers or function() end, -- does nothing if nginx.conf sets the backend's headers
-        },
+        headers = { remove_forged = remove_forged_headers, find = headers.find, set_request_id = request_ids.set },
     }
     local ambiguity_check = ambiguity.new({
         router = deps.unrecorded_router or deps.router, -- `headgate explain` must not record this check's lookups
@@ -126,8 +122,6 @@ local route_client_request = new_route_handler({
     uploads = uploads.new({
         config = config, get = get_variable, bodies = body_space, defer = core.cleanups.defer,
     }),
-    -- Writes the forwarding headers of the backend request, such as X-Real-IP. With trusted proxies, nginx.conf sets them instead.
-    write_backend_headers = not config.trusts and request_head.new(variables, headers.list),
 })
 
 if config.http3 then
