@@ -192,8 +192,9 @@ func backendReasons() []Description {
 		},
 		{
 			Reason: "endpoint-tls-failed", Class: Fault, Statuses: "502", AboutBackend: true,
-			Explanation: "the TLS handshake with the pods fails",
-			Advice:      "Check that the port speaks TLS, and the annotations backend-protocol and proxy-ssl-*, or the BackendTLSPolicy.",
+			Explanation: "the TLS handshake with the pods fails, or their certificate is refused",
+			Advice: "Check that the port speaks TLS, and the CA and the name in the annotations proxy-ssl-* or the BackendTLSPolicy. " +
+				"If the pods' chain has more than one intermediate CA, raise proxy-ssl-verify-depth.",
 		},
 		{
 			Reason: "endpoint-closed", Class: Fault, Statuses: "502", AboutBackend: true,

@@ -30,7 +30,7 @@ typedef struct { void *pointer_to_writer, *out, *last; headgate_connection *conn
     headgate_writer;
 /* ngx_event_pipe_t, from its flags on; "before" and "after" skip the fields that we do not read */
 typedef struct { int flags; intptr_t before[6], length, after[5]; void *pool; } headgate_pipe;
-void headgate_ssl_recv(void) __asm__("ngx_ssl_recv");
+void headgate_ssl_write(void) __asm__("ngx_ssl_write");
 ]])
 
 local REQUEST = ffi.typeof("headgate_request *")
@@ -55,8 +55,8 @@ local SMALLEST_POINTER = 0x10000 -- a smaller value cannot be an address
 -- The length of a response that ends when the endpoint closes the connection.
 local UNTIL_CLOSED = -1
 
--- The address of the function with which nginx reads from a TLS connection. The lookup fails in an nginx that is built without TLS.
-local nginx_has_tls, ssl_recv = pcall(function() return cast("void *", C.headgate_ssl_recv) end)
+-- The address of the function with which nginx writes to a TLS connection. The lookup fails in an nginx that is built without TLS.
+local nginx_has_tls, ssl_write = pcall(function() return cast("void *", C.headgate_ssl_write) end)
 
 local length_offset, writer_offset, pipe_offset
 
@@ -245,8 +245,8 @@ function _M.began_tls()
         return true -- nginx sets this flag when the handshake fails
     end
     -- The handshake may also have succeeded, after which nginx rejected the certificate. By then, nginx has switched the connection
-    -- to its read function for TLS.
-    return nginx_has_tls and connection.io.recv == ssl_recv
+    -- to its functions for TLS. It resets the read function when it closes the connection, but not the write function.
+    return nginx_has_tls and connection.io.send == ssl_write
 end
 
 function _M.response_buffer_is_full()
