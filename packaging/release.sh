@@ -6,6 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source packaging/reproducible.sh
+source packaging/signing.sh
 
 export ARCHES=${ARCHES:-amd64 arm64} PACKAGERS=${PACKAGERS:-deb rpm}
 readonly systems=${SYSTEMS:-linux darwin}
@@ -85,6 +86,8 @@ build_ansible_collection() {
   LC_ALL=C.UTF-8 ansible-galaxy collection build --output-path "$staged" "$scratch/ansible" </dev/null 2>&1 | cat
 }
 
+trap forget_key EXIT
+import_key
 check_inputs
 rm -rf "$scratch"
 mkdir -p "$staged"
@@ -103,6 +106,7 @@ cp build/package/schemas/*.json "$staged/"
 with_installed_paths CHANGELOG.md >"$staged/CHANGELOG.md"
 (cd "$staged" && find . -type f -printf '%P\0' | sort -z | xargs -0 sha256sum --) >"$scratch/SHA256SUMS"
 mv "$scratch/SHA256SUMS" "$staged/"
+sign --detach-sign "$staged/SHA256SUMS"
 
 rm -rf "dist/$release_name"
 mv "$staged" dist/

@@ -12,19 +12,7 @@ export LC_ALL=C
 
 die() { printf 'repositories: %s\n' "$*" >&2; exit 2; }
 
-run_gpg() { gpg --homedir "$keyring" --batch --quiet --armor "$@"; }
-
-import_key() {
-  run_gpg --import "$SIGNING_KEY" && [ "$(run_gpg --with-colons --list-secret-keys | grep -c '^sec:')" = 1 ] && return
-  die "SIGNING_KEY must name a file with exactly one secret key: write it with 'gpg --armor --export-secret-keys KEY_ID'"
-}
-
-sign() {
-  [ -n "${SIGNING_KEY:-}" ] || return 0
-  # Other users could read a passphrase among the arguments.
-  run_gpg --pinentry-mode loopback --passphrase-fd 0 --digest-algo SHA256 "$@" <<<"${NFPM_PASSPHRASE:-}" ||
-    die "SIGNING_KEY cannot sign: check that NFPM_PASSPHRASE is its passphrase, and that it has not expired"
-}
+source "$(dirname "$0")/signing.sh"
 
 write_apt_repository() (
   local suite=dists/stable deb arch arches
@@ -60,16 +48,12 @@ debs=("$folder"/*.deb)
 rpms=("$folder"/*.rpm)
 ((${#debs[@]} + ${#rpms[@]})) || die "$folder has no .deb or .rpm file: build them with 'make package'"
 
-# The secret key stays outside the folder, which a web server may be serving.
-keyring=$(mktemp -d)
 # A failed run must leave the previous repositories intact.
 staged=$(mktemp -d "$folder/.repositories.XXXXXX")
-trap 'gpgconf --homedir "$keyring" --kill gpg-agent || true; rm -rf "$keyring" "$staged"' EXIT
+trap 'forget_key; rm -rf "$staged"' EXIT
 
-if [ -n "${SIGNING_KEY:-}" ]; then
-  import_key
-  run_gpg --export >"$staged/headgate.asc"
-fi
+import_key
+if [ -n "${SIGNING_KEY:-}" ]; then run_gpg --export >"$staged/headgate.asc"; fi
 if ((${#debs[@]})); then write_apt_repository "${debs[@]}"; fi
 if ((${#rpms[@]})); then write_dnf_repository "${rpms[@]}"; fi
 chmod -R a+rX "$staged"

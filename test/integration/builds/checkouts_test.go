@@ -21,17 +21,21 @@ func TestAnUntrackedFileShowsInTheVersion(t *testing.T) {
 }
 
 // The architecture "none" ends a script early if it wrongly accepts the checkout.
-func TestAVersionThatWouldBeNoUpgradeIsRefused(t *testing.T) {
+func TestAReleaseThatWouldBeNoUpgradeIsRefused(t *testing.T) {
 	const (
 		// Git also refuses a clone of another user, but only root could set that up.
 		unreadable = `git config core.repositoryformatversion 99; `
 		sameSecond = `GIT_COMMITTER_DATE="@$(packaging/version.sh --time) +0000" \
 			git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m rebased; `
+		expiringKey = `export GNUPGHOME=$PWD/.git/gpg SIGNING_KEY=$PWD/.git/key.asc; mkdir -m 700 "$GNUPGHOME"
+			gpg -q --batch --passphrase '' --quick-generate-key releases@example.com ed25519 sign 2y 2>/dev/null
+			gpg --armor --export-secret-keys >"$SIGNING_KEY"; gpgconf --kill gpg-agent; `
 	)
 	for name, c := range map[string]struct{ script, want string }{
 		"package of an unreadable clone":   {unreadable + "! packaging/build.sh", "git cannot read"},
 		"release of an unreadable clone":   {unreadable + "! packaging/release.sh", "git cannot read"},
 		"release as old as an earlier one": {sameSecond + "! packaging/release.sh", "is not newer than"},
+		"release with a key that expires":  {expiringKey + "! packaging/release.sh", "has an expiry date"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out := shell(t, t.TempDir(), `git clone -q --depth 1 "$1" .; export ARCHES=none; `+c.script+" 2>&1", repositoryURL(t))

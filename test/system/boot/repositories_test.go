@@ -106,6 +106,7 @@ func TestBadKeyKeepsTheRepositories(t *testing.T) {
 	for want, badKey := range map[string]signingKey{
 		"NFPM_PASSPHRASE is its passphrase": {secretFile: key.secretFile, passphrase: "wrong"},
 		"exactly one secret key":            {secretFile: filepath.Join(site.dir, "headgate.asc")},
+		"has an expiry date":                newSigningKeyValidFor(t, "2y"),
 	} {
 		if err := site.writeRepositories(t, badKey); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q", err, want)

@@ -17,13 +17,19 @@ var noKey signingKey
 
 func newSigningKey(t *testing.T) signingKey {
 	t.Helper()
+	return newSigningKeyValidFor(t, "never")
+}
+
+// lifetime is in GnuPG's syntax, such as "2y".
+func newSigningKeyValidFor(t *testing.T, lifetime string) signingKey {
+	t.Helper()
 	const passphrase = "open sesame"
 	home := t.TempDir()
 	product.Must(t, shell(t.Context(), home, `export GNUPGHOME=$PWD; trap 'gpgconf --kill gpg-agent' EXIT
 		gpg=(gpg --batch --pinentry-mode loopback --passphrase "$1" --armor)
-		"${gpg[@]}" --quick-generate-key packages@headgate.invalid rsa2048 sign
+		"${gpg[@]}" --quick-generate-key packages@headgate.invalid rsa2048 sign "$2"
 		"${gpg[@]}" --export-secret-keys >secret.asc
-		"${gpg[@]}" --export >public.asc`, passphrase))
+		"${gpg[@]}" --export >public.asc`, passphrase, lifetime))
 	return signingKey{filepath.Join(home, "secret.asc"), passphrase, product.Read(t, filepath.Join(home, "public.asc"))}
 }
 
