@@ -103,6 +103,10 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 	if err := c.reviewOtherBindings(ctx, objects, plan); err != nil {
 		return err
 	}
+	return c.applyKindsAndClasses(ctx, plan)
+}
+
+func (c *Cluster) applyKindsAndClasses(ctx context.Context, plan Plan) error {
 	// An additional cluster that only supplies endpoints needs no CRD and no classes.
 	if plan.Roles.EndpointsOnly {
 		return nil

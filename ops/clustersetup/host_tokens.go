@@ -28,34 +28,41 @@ func (c *Cluster) bindToHost(ctx context.Context, account rbac.Account, host str
 	return &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Secret", Name: secret.GetName()}, nil
 }
 
-// PublishHosts returns the hosts that have a token of their own, and lets the account read their empty Secrets. Without that right, a host
-// with a shared token could not tell that its administrator relies on revoking single hosts.
-func (c *Cluster) PublishHosts(ctx context.Context, account rbac.Account) (hosts []string, err error) {
+// HostsWithTokens returns the hosts that have a token of their own.
+func (c *Cluster) HostsWithTokens(ctx context.Context, account rbac.Account) (hosts []string, err error) {
 	secrets, err := c.client.CoreV1().Secrets(account.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=" + hostSecretType})
 	if err != nil {
 		return nil, withAdvice("list the Secrets of the hosts", err)
 	}
-	var rules []any
 	for _, secret := range secrets.Items {
 		if host, ok := account.HostOf(secret.Name); ok {
 			hosts = append(hosts, host)
-			rules = append(rules, map[string]any{
-				"apiGroups": []any{""}, "resources": []any{"secrets"}, "resourceNames": []any{secret.Name}, "verbs": []any{"get"},
-			})
 		}
 	}
+	return hosts, nil
+}
+
+// PublishHosts lets the account read the hosts' empty Secrets. Without that right, a host with a shared token could not tell that its
+// administrator relies on revoking single hosts.
+func (c *Cluster) PublishHosts(ctx context.Context, account rbac.Account, hosts []string) error {
 	if len(hosts) == 0 {
-		return nil, nil
+		return nil
+	}
+	var rules []any
+	for _, host := range hosts {
+		rules = append(rules, map[string]any{
+			"apiGroups": []any{""}, "resources": []any{"secrets"}, "resourceNames": []any{account.HostSecret(host)}, "verbs": []any{"get"},
+		})
 	}
 	role := rbacObject("Role", account.Name+"-hosts")
 	role.SetNamespace(account.Namespace)
 	role.Object["rules"] = rules
 	if err := c.applyRole(ctx, role, Plan{Prune: true}); err != nil {
-		return nil, err
+		return err
 	}
 	binding := rbacObject("RoleBinding", role.GetName())
 	binding.SetNamespace(account.Namespace)
 	binding.Object["roleRef"] = map[string]any{"apiGroup": role.GroupVersionKind().Group, "kind": "Role", "name": role.GetName()}
 	binding.Object["subjects"] = []any{map[string]any{"kind": "ServiceAccount", "namespace": account.Namespace, "name": account.Name}}
-	return hosts, c.applyBinding(ctx, binding)
+	return c.applyBinding(ctx, binding)
 }

@@ -161,9 +161,9 @@ func (c *Cluster) applyBinding(ctx context.Context, binding *unstructured.Unstru
 
 // grant is a binding that gives one of headgate's roles to the ServiceAccount.
 type grant struct {
-	binding       *unstructured.Unstructured
-	role          string
-	otherSubjects []rbacv1.Subject
+	binding        *unstructured.Unstructured
+	role, roleKind string
+	otherSubjects  []rbacv1.Subject
 }
 
 func (c *Cluster) grantsOf(ctx context.Context, account rbac.Account) ([]grant, error) {
@@ -186,7 +186,9 @@ func (c *Cluster) grantsOf(ctx context.Context, account rbac.Account) ([]grant, 
 			bindsAccount := i >= 0
 			madeByHeadgate := slices.Contains(account.RoleNames(), binding.GetName()) // headgate names its bindings after its roles.
 			if bindsAccount && madeByHeadgate {
-				grants = append(grants, grant{binding: &binding, role: fields.RoleRef.Name, otherSubjects: slices.Delete(fields.Subjects, i, i+1)})
+				grants = append(grants, grant{
+					binding: &binding, role: fields.RoleRef.Name, roleKind: fields.RoleRef.Kind, otherSubjects: slices.Delete(fields.Subjects, i, i+1),
+				})
 			}
 		}
 	}

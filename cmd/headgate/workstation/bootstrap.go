@@ -67,6 +67,9 @@ An admission policy lets the hosts change only the status of your objects. Befor
 You can run bootstrap again at any time, for example after an upgrade. It only adds permissions. It lists those that
 are no longer needed as "kept", and removes them only with --prune. A change of --secrets takes effect at once.
 
+To renew tokens, pass --out without any flag that chooses rights, such as --config, --secrets or --minimal. The existing
+roles then stay as they are, and bootstrap lists the rights that it has left out.
+
 Exit codes:
   0  applied, or printed
   1  not applied completely; the reason is printed
@@ -117,33 +120,48 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 		return cli.Failed(err)
 	}
 	ctx := cmd.Context()
-	// Do not widen an existing installation to all namespaces by accident.
-	currentNamespaces, err := cluster.LimitedTo(ctx, plan.Roles.Account)
+	account := plan.Roles.Account
+	rights, err := cluster.RightsOf(ctx, account)
 	if err != nil {
 		return cli.Failed(err)
 	}
-	wouldLiftLimit := len(currentNamespaces) > 0 && len(plan.Roles.Namespaces) == 0
-	if wouldLiftLimit && !f.allNamespaces {
+	isRenewal := rights != clustersetup.NoRoles && f.onlyAsksForTokens(cmd)
+	if isRenewal && rights == clustersetup.OnlyEndpoints {
+		plan.Roles = plan.Roles.ForEndpoints()
+	}
+	currentNamespaces, err := cluster.LimitedTo(ctx, account)
+	if err != nil {
+		return cli.Failed(err)
+	}
+	// Do not widen an existing installation to all namespaces by accident.
+	switch wouldLiftLimit := len(currentNamespaces) > 0 && len(plan.Roles.Namespaces) == 0; {
+	case wouldLiftLimit && isRenewal:
+		plan.Roles.Namespaces = currentNamespaces
+	case wouldLiftLimit && !f.allNamespaces:
 		return cli.Failed(fmt.Errorf("headgate is limited to some namespaces, and this run would let it read all of them: "+
 			"pass --namespaces %s to keep the limit, or --all-namespaces to lift it", strings.Join(currentNamespaces, ",")))
 	}
-	hasGrantedSecretsMode, err := cluster.GrantsSecretsByNamespace(ctx, plan.Roles.Account)
-	if err != nil {
-		return cli.Failed(err)
-	}
 	// Without --secrets, keep the mode that the cluster already has: access to all Secrets, or only to those of granted namespaces.
 	if f.roles.secrets == "" && !plan.Roles.EndpointsOnly {
-		plan.Roles.GrantedSecrets = hasGrantedSecretsMode
-	}
-	if err := cluster.Apply(ctx, plan); err != nil {
-		return cli.Failed(err)
-	}
-	if f.out != "" {
-		if err := f.writeKubeconfigs(ctx, cmd.OutOrStdout(), cluster, plan.Roles.Account); err != nil {
+		if plan.Roles.GrantedSecrets, err = cluster.GrantsSecretsByNamespace(ctx, account); err != nil {
 			return cli.Failed(err)
 		}
 	}
-	hosts, err := cluster.PublishHosts(ctx, plan.Roles.Account)
+	if isRenewal {
+		err = f.prepareRenewal(ctx, cmd.OutOrStdout(), cluster, plan)
+	} else {
+		err = cluster.Apply(ctx, plan)
+	}
+	if err == nil && f.out != "" {
+		err = f.writeKubeconfigs(ctx, cmd.OutOrStdout(), cluster, account)
+	}
+	if err != nil {
+		return cli.Failed(err)
+	}
+	hosts, err := cluster.HostsWithTokens(ctx, account)
+	if err == nil && (!isRenewal || len(f.hosts) > 0) {
+		err = cluster.PublishHosts(ctx, account, hosts)
+	}
 	if err == nil && len(hosts) > 0 && f.out != "" && len(f.hosts) == 0 {
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%-10s %s has a shared token, but this cluster has a token for each host: revoking a lost host "+
 			"would not end it; delete the file, and pass --hosts %s --out kubeconfigs\n", "WARNING", f.out, strings.Join(hosts, ","))

@@ -27,11 +27,12 @@ type roleFlags struct {
 const (
 	allSecrets     = "all"
 	grantedSecrets = "granted"
+	defaultAccount = "headgate-system/headgate"
 )
 
 func (f *roleFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.account, "service-account", "headgate-system/headgate",
+	flags.StringVar(&f.account, "service-account", defaultAccount,
 		"`namespace/name` to bind the roles to; the roles are named after it")
 	flags.StringVar(&f.secrets, "secrets", "", "`which` Secrets the hosts may read: all, or granted (only in the namespaces that you grant)")
 	cli.CompleteFlag(cmd, "secrets", "all", "granted")

@@ -27,7 +27,12 @@ import (
 // success, 1 for a failure and 3 for wrong usage.
 func runBootstrap(t *testing.T, kubeconfig, args string, wantExitCode int, want ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), product.Binary(), strings.Fields("bootstrap --config /dev/null "+args)...)
+	return runBootstrapAsTyped(t, kubeconfig, "--config /dev/null "+args, wantExitCode, want...)
+}
+
+func runBootstrapAsTyped(t *testing.T, kubeconfig, args string, wantExitCode int, want ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), product.Binary(), strings.Fields("bootstrap "+args)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+kubeconfig)
 	raw, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != wantExitCode {
