@@ -69,6 +69,7 @@ func statusMetrics() metric.Table[Status] {
 	current := slices.Concat(
 		daemonMetrics(), sourceMetrics(), syncMetrics(), nginxProcessMetrics(), stateLogMetrics(), healthCheckMetrics(),
 		lossGuardMetrics(), podNetworkMetrics(), servedObjectMetrics(), componentMetrics(), configMetrics(), tracingMetrics(),
+		tlsDependencyMetrics(),
 		groupMetrics(), gradeMetrics(), conditionMetrics())
 	var aliases metric.Table[Status]
 	for _, definition := range current {

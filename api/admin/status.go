@@ -98,6 +98,8 @@ type Status struct {
 
 	Problems     []Problem     `json:"problems"`
 	Certificates []Certificate `json:"certificates"`
+	// TLSDependencies has the earliest expiry first.
+	TLSDependencies []TLSDependency `json:"tlsDependencies,omitempty"`
 }
 
 // FailedComponent is one failure of a host feature, such as a metrics port that is in use.
@@ -366,9 +368,7 @@ type Certificate struct {
 // ExpiresSoon has the same rule as the alert HeadgateCertificateExpiresSoon. It is true in the last 15 days of a 90-day certificate, by
 // which time the renewal must have been failing for two weeks.
 func (c Certificate) ExpiresSoon(now time.Time) bool {
-	lifetime := c.NotAfter.Sub(c.NotBefore)
-	remaining := c.NotAfter.Sub(now)
-	return remaining < min(lifetime/6, 30*24*time.Hour)
+	return c.NotAfter.Sub(now) < ExpiryNotice(c.NotAfter.Sub(c.NotBefore))
 }
 
 // OneLine removes line breaks and control characters from a text, and truncates it. The result is safe for a terminal, and for

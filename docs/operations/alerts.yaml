@@ -196,6 +196,10 @@ groups:
           or headgate_build_certificate_expiry_timestamp_seconds - time() < 86400) unless headgate_build_certificate_lifetime_seconds)
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.certificate }} is near the end of its lifetime and has not been renewed. Run headgate certificates."}
+      - alert: HeadgateTLSDependencyExpiresSoon
+        expr: headgate_build_tls_dependency_warning_timestamp_seconds < time()
+        labels: {severity: warning}
+        annotations: {summary: "The {{ $labels.kind }} in {{ $labels.object }} expires soon, or has expired. Run headgate status."}
       - alert: HeadgateCertificateOrderFails
         expr: headgate_acme_certificates{state="failing"} > 0
         for: 15m

@@ -88,6 +88,8 @@ type World interface {
 	Share(name string, value func() any)
 	// ShareAllowList pushes a list of client IPs to the proxy and returns its name. It returns "" for nil.
 	ShareAllowList(*model.IPAllowList) string
+	// DependOn records what the route needs for TLS, so that headgate can warn before it expires.
+	DependOn(...model.TLSDependency)
 	SetProxySettings(*claim.Proxying)
 	Report(problem.Problem)
 }

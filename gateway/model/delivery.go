@@ -61,9 +61,11 @@ type BackendTLS struct {
 	// Certificate and Key (PEM) are the proxy's client certificate. If they are empty, the proxy presents none.
 	Certificate []byte
 	Key         Secret
+	// Dependencies says when CA and Certificate expire. It is not part of the ID, so that a renamed object costs no connection.
+	Dependencies []TLSDependency `json:"-"`
 }
 
-// NewBackendTLS returns a copy of t whose ID is set to the first 128 bits of a hash of all other fields.
+// NewBackendTLS returns a copy of t whose ID is set to the first 128 bits of a hash of its settings.
 func NewBackendTLS(t BackendTLS) *BackendTLS {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %t %t %q %q %x %x %x", string(t.ServerName), t.Unverified, t.SystemCA, t.DNSNames, t.URIs,
 		sha256.Sum256(t.CA), sha256.Sum256(t.Certificate), sha256.Sum256(t.Key)))

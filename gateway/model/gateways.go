@@ -94,6 +94,7 @@ type ClientAuthorities struct {
 	PEM string
 	// Optional also admits clients without a valid certificate.
 	Optional bool
+	LastCA   TLSDependency `json:"-"`
 }
 
 // A Listener is a listening socket of the proxy, and not a Gateway API listener.

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"headgate/gateway/bgpconfig"
+	"headgate/gateway/pki"
 	"headgate/internal/sorted"
 )
 
@@ -34,6 +35,8 @@ type Model struct {
 	Clients []*IPAllowList
 	HostTLS HostTLS
 	Shared  []*Shared `json:",omitempty"`
+	// RouteTLSDependencies lacks those of listeners, streams and served certificates. The method TLSDependencies lists all.
+	RouteTLSDependencies []*TLSDependency `json:"-"`
 	// LoginDomains are the sorted domains for which a login sets its session cookie. Browsers send that cookie to every host in such a domain,
 	// so the proxy must hide it from the backends of those hosts.
 	LoginDomains []HostName `json:",omitempty"`
@@ -353,6 +356,8 @@ type Certificate struct {
 	Key       Secret   // PKCS#8 DER
 	NotAfter  time.Time
 	NotBefore time.Time
+	// Intermediates is nil unless one of them expires before the leaf.
+	Intermediates []pki.Intermediate `json:"-"`
 	// Keep is set if the newest version of the Secret is invalid. The proxy then keeps its current certificate for this ID,
 	// or serves the default certificate if it has none. Chain and Key are empty.
 	Keep bool

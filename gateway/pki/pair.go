@@ -34,6 +34,8 @@ type Pair struct {
 	Leaf  *x509.Certificate
 	Chain [][]byte // DER
 	Key   []byte   // PKCS #8
+	// Intermediates is nil unless one of them expires before the leaf.
+	Intermediates []Intermediate
 }
 
 // ParsePair parses the entries tls.crt and tls.key of a Secret. It rejects certificates and keys that OpenSSL could not load.
@@ -58,7 +60,7 @@ func ParseLabelledPair(chainPEM, keyPEM []byte, labels Labels) (Pair, error) {
 	if err := checkKeyMatchesLeaf(chain, key, labels); err != nil {
 		return Pair{}, err
 	}
-	return newPair(chain[0], certificatesDER(chain), key)
+	return newPair(chain, certificatesDER(chain), key)
 }
 
 // ParseLenientPair reads tls.crt and tls.key as crypto/tls does. Unlike ParsePair, it accepts weak certificates.
@@ -69,15 +71,21 @@ func ParseLenientPair(data map[string][]byte) (Pair, error) {
 	if chainErr != nil || keyErr != nil || err != nil { // Do not return err, because it may quote the private key.
 		return Pair{}, errors.New("write a certificate into tls.crt and its key into tls.key, both in PEM")
 	}
-	return newPair(pair.Leaf, pair.Certificate, pair.PrivateKey)
+	readable := []*x509.Certificate{pair.Leaf}
+	for _, der := range pair.Certificate[1:] {
+		if c, err := x509.ParseCertificate(der); err == nil {
+			readable = append(readable, c)
+		}
+	}
+	return newPair(readable, pair.Certificate, pair.PrivateKey)
 }
 
-func newPair(leaf *x509.Certificate, chain [][]byte, key crypto.PrivateKey) (Pair, error) {
+func newPair(parsed []*x509.Certificate, chain [][]byte, key crypto.PrivateKey) (Pair, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return Pair{}, fmt.Errorf("tls.key %w", errUnsupportedKeyType)
 	}
-	return Pair{Leaf: leaf, Chain: chain, Key: der}, nil
+	return Pair{Leaf: parsed[0], Chain: chain, Key: der, Intermediates: intermediatesOf(parsed)}, nil
 }
 
 func parseChain(data []byte) ([]*x509.Certificate, error) {

@@ -55,7 +55,8 @@ func Causes(status admin.Status, conditions health.List) []Attention {
 			others = append(others, items[i])
 		}
 	}
-	others = slices.Concat(others, expiringCertificates(status), foldUsersOfSecrets(status.Problems, problems))
+	others = slices.Concat(others, expiringCertificates(status), expiringTLSDependencies(status),
+		foldUsersOfSecrets(status.Problems, problems))
 	slices.SortStableFunc(others, criticalFirst)
 	return append(degrading, others...)
 }
@@ -129,6 +130,8 @@ func describeEffect(c health.Condition) string {
 	return admin.OneLine("requests for " + cmp.Or(c.Subject, "any host") + " are failing")
 }
 
+const expiryLayout = "2006-01-02 15:04 UTC"
+
 func expiringCertificates(status admin.Status) (items []Attention) {
 	expiring := slices.DeleteFunc(slices.Clone(status.Certificates), func(cert admin.Certificate) bool {
 		isFromSecret := strings.Contains(cert.ID, "/") // The ID of the generated default certificate has no namespace.
@@ -146,7 +149,7 @@ func expiringCertificates(status admin.Status) (items []Attention) {
 			}
 			item.Severity, item.Cause, verb = Critical, string(problem.CertificateExpired), "expired"
 		}
-		date := cert.NotAfter.UTC().Format("2006-01-02 15:04 UTC")
+		date := cert.NotAfter.UTC().Format(expiryLayout)
 		item.Sentence = admin.OneLine(fmt.Sprintf("the certificate %s %s on %s", cert.ID, verb, date))
 		items = append(items, item)
 	}

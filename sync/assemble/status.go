@@ -37,6 +37,7 @@ func Status(base admin.Status, reports Reports) admin.Status {
 	status := StatusWithoutCertificates(base, reports)
 	if result := reports.Loop.Result; result != nil {
 		status.Certificates = withCertificates(status.Certificates, result.Model)
+		status.TLSDependencies = tlsDependencies(result.Model)
 	}
 	return status
 }

@@ -1,12 +1,15 @@
 package host
 
 import (
+	"errors"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"headgate/api"
 	"headgate/api/admin"
 	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
@@ -21,6 +24,24 @@ Exit codes:
   2  the daemon does not respond, or this user has no access to it
   3  invalid usage or configuration`
 
+func printCertificates(cmd *cobra.Command, format cli.OutputFormat) error {
+	served, err := fetchList[certificates.Certificate](cmd, "/certificates")
+	if err != nil {
+		return err
+	}
+	status, err := callAPI[admin.Status](cmd, admin.Request{Path: "/status"})
+	if err != nil {
+		return err
+	}
+	result := struct {
+		api.Page[certificates.Certificate]
+		TLSDependencies []admin.TLSDependency `json:"tlsDependencies,omitempty"`
+	}{served, status.TLSDependencies}
+	return cli.PrintAs(cmd.OutOrStdout(), format, result, func(w io.Writer) error {
+		return errors.Join(text.Certificates(w, served.Items), text.TLSDependencies(w, status.TLSDependencies))
+	})
+}
+
 func newCertificates() *cobra.Command {
 	output := cli.TextOutput
 	cmd := &cobra.Command{
@@ -29,13 +50,14 @@ func newCertificates() *cobra.Command {
 		Aliases: []string{"certs"},
 		Long: `certificates lists the certificates that this host serves, with their hostnames, issuer and expiry date. For ACME
 certificates, it also shows the next renewal. Hostnames whose certificate is pending or has failed are listed first,
-with the reason.` + certificateExitCodes,
+with the reason.
+
+A second table shows when the other things expire that routes need for TLS: client CAs, revocation lists, the CAs of
+backends, the certificates shown to backends, and intermediates that expire before their leaf.` + certificateExitCodes,
 		Example: `  headgate certificates
   headgate certificates -o json | jq '.items[] | select(.acme.state == "failing")'`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return printList[certificates.Certificate](cmd, output, "/certificates", text.Certificates)
-		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return printCertificates(cmd, output) },
 	}
 	cli.AddConfigFlags(cmd, "runtime-dir")
 	cli.AddOutputFlag(cmd, &output)

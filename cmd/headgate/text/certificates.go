@@ -13,6 +13,8 @@ import (
 	"headgate/ops/certificates"
 )
 
+const expiryLayout = "2006-01-02 15:04"
+
 // Certificates prints a table of TLS certificates, followed by their problems and notes.
 func Certificates(w io.Writer, list []certificates.Certificate) error {
 	const maxShownNames = 2
@@ -21,7 +23,7 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 		if t.IsZero() {
 			return "-"
 		}
-		return t.UTC().Format("2006-01-02 15:04")
+		return t.UTC().Format(expiryLayout)
 	}
 	fmt.Fprintln(table, "NAMES\tFROM\tISSUER\tEXPIRES (UTC)\tNEXT ORDER")
 	var notes []string
@@ -68,6 +70,22 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 	}
 	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the certificates: %w", err)
+	}
+	return nil
+}
+
+// TLSDependencies prints a table to follow that of Certificates, or nothing for an empty list.
+func TLSDependencies(w io.Writer, list []admin.TLSDependency) error {
+	if len(list) == 0 {
+		return nil
+	}
+	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
+	fmt.Fprintln(table, "\nALSO NEEDED\tFROM\tSUBJECT\tEXPIRES (UTC)")
+	for _, d := range list {
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", d.Kind, admin.OneLine(d.Object), admin.OneLine(d.Subject), d.NotAfter.UTC().Format(expiryLayout))
+	}
+	if err := table.Flush(); err != nil {
+		return fmt.Errorf("write the TLS dependencies: %w", err)
 	}
 	return nil
 }

@@ -166,6 +166,8 @@ func (w *World) Share(name string, value func() any) {
 	w.Shared[name] = value()
 }
 
+func (w *World) DependOn(...model.TLSDependency) {}
+
 func (w *World) ShareAllowList(c *model.IPAllowList) string {
 	if c == nil {
 		return ""

@@ -109,6 +109,7 @@ func ReadCABundle(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte
 		return nil, env.RefuseConfigMap(found.Key, setting,
 			fmt.Sprintf("its key %s must hold the certificates of authorities as PEM: %v", key, err))
 	}
+	env.DependOn(model.TLSDependency{Kind: model.BackendCA, Object: "ConfigMap " + found.Key.String(), Validity: pki.LastCA(bundle)})
 	return bundle, nil
 }
 

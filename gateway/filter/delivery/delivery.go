@@ -105,6 +105,7 @@ func ShareTLS(env *filter.Env, t *model.BackendTLS) string {
 	if t == nil {
 		return ""
 	}
+	env.DependOn(t.Dependencies...)
 	name := TLSPrefix + string(t.ID)
 	env.Share(name, func() any {
 		var names []string

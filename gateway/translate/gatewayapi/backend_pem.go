@@ -3,6 +3,7 @@ package gatewayapi
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -64,7 +65,7 @@ func (b caBundle) caCertificates(maxBytes int) (certificates []byte, why string)
 	return certificates, ""
 }
 
-func joinBundles(bundles []caBundle) (joined []byte, firstFault *fault) {
+func joinBundles(bundles []caBundle) (joined []byte, lastCA model.TLSDependency, firstFault *fault) {
 	for i, b := range bundles {
 		field := fmt.Sprintf("spec.validation.caCertificateRefs[%d]", i)
 		certificates, why := b.caCertificates(maxPolicyCABytes - len(joined)) // All bundles share one size limit.
@@ -81,9 +82,11 @@ func joinBundles(bundles []caBundle) (joined []byte, firstFault *fault) {
 			firstFault = cmp.Or(firstFault, f)
 		default:
 			joined = append(joined, certificates...)
+			object := fmt.Sprintf("%s %s", b.ref.Kind, b.key)
+			lastCA = lastCA.OrLaterCA(model.TLSDependency{Kind: model.BackendCA, Object: object, Validity: pki.LastCA(certificates)})
 		}
 	}
-	return joined, firstFault
+	return joined, lastCA, firstFault
 }
 
 func withClientCertificate(settings model.BackendTLS, secret *snapshot.Secret) *model.BackendTLS {
@@ -93,5 +96,7 @@ func withClientCertificate(settings model.BackendTLS, secret *snapshot.Secret) *
 	}
 	settings.Certificate = pki.CertificatesPEM(pair.Chain)
 	settings.Key = pki.KeyPEM(pair.Key)
+	settings.Dependencies = append(slices.Clip(settings.Dependencies),
+		model.TLSDependency{Kind: model.BackendClientCertificate, Object: "Secret " + secret.Key.String(), Validity: pair.FirstToExpire()})
 	return model.NewBackendTLS(settings)
 }

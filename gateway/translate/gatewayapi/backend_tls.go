@@ -122,7 +122,11 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 		parsed.acceptedFault = newFault("spec", gatewayv1.PolicyReasonInvalid,
 			"the manifest cannot be read; correct it; until then the pods get no requests")
 	}
-	tls.CA, parsed.resolvedRefsFault = joinBundles(bundles)
+	var lastCA model.TLSDependency
+	tls.CA, lastCA, parsed.resolvedRefsFault = joinBundles(bundles)
+	if len(tls.CA) > 0 {
+		tls.Dependencies = []model.TLSDependency{lastCA}
+	}
 	hasUsableCA := tls.SystemCA || len(tls.CA) > 0
 	if parsed.acceptedFault == nil && !hasUsableCA {
 		parsed.acceptedFault = newFault("spec.validation.caCertificateRefs", gatewayv1.BackendTLSPolicyReasonNoValidCACertificate,

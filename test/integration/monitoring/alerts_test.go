@@ -103,6 +103,7 @@ var alertScenarios = map[string][]alertCase{
 		{"CertificateExpiresSoon", `headgate_build_certificate_expiry_timestamp_seconds 86400`},
 		{"CertificateExpiresSoon", certificateWith("@acme/renewed-daily.test", 24, 3)},
 		{"CertificateExpiresSoon", certificateWith("@acme/usual.test", 90*24, 12*24)},
+		{"TLSDependencyExpiresSoon", `headgate_build_tls_dependency_warning_timestamp_seconds{kind="client-ca",object="Secret shop/clients"} 60`},
 		{"CertificateOrderFails", `headgate_acme_certificates{state="failing"} 1`},
 		{"ManyReloads", `headgate_nginx_reloads_total 0+1`},
 		{"UpstreamUnhealthy", `headgate_proxy_upstream_panic 1`},

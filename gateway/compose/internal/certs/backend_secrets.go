@@ -5,6 +5,7 @@ import (
 	"maps"
 
 	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/model"
 	"headgate/gateway/pki"
 	"headgate/gateway/snapshot"
 )
@@ -46,11 +47,13 @@ func parseBackendSecret(s *snapshot.Secret) (_ *LastGoodSecret, err error) {
 		}
 		out.Certificate = pki.CertificatesPEM(pair.Chain)
 		out.PrivateKey = pki.KeyPEM(pair.Key)
+		out.CertificateExpiry = dependencyIn(s.Key, model.BackendClientCertificate, pair.FirstToExpire())
 	} else if len(s.Data["ca.crt"]) == 0 {
 		return nil, errors.New("it holds neither tls.crt with tls.key nor ca.crt; write at least one of the two")
 	}
 	if len(s.Data["ca.crt"]) > 0 {
 		out.CA, err = pki.ParseCABundle(s.Data["ca.crt"])
+		out.CAExpiry = dependencyIn(s.Key, model.BackendCA, pki.LastCA(out.CA))
 	}
 	return out, err
 }

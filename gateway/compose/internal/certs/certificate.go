@@ -38,7 +38,7 @@ func Parse(s *snapshot.Secret) (*Certificate, error) {
 	}
 	leaf := pair.Leaf
 	out := &Certificate{Names: leaf.DNSNames, Algorithm: leaf.PublicKeyAlgorithm.String(), Model: &model.Certificate{
-		ID: ID(s.Key), Chain: pair.Chain, Key: pair.Key, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
+		ID: ID(s.Key), Chain: pair.Chain, Key: pair.Key, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter, Intermediates: pair.Intermediates,
 	}}
 	// headgate's ACME client stores its certificates under the pseudo-namespace IssuedNamespace, and marks those from a staging CA. Other
 	// staging certificates are recognized from the certificate itself.

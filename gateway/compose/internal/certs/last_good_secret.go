@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
 
@@ -18,6 +19,9 @@ type LastGoodSecret struct {
 	// LastWithCA is set only if this version has no CA. It is the most recent earlier version that had one.
 	// Routes that must verify their backend's certificate fall back to it when the Secret loses its ca.crt.
 	LastWithCA *LastGoodSecret `json:"Verified,omitempty"`
+	// These are set only in a Secret for TLS to backends, if it has the certificate or the CA.
+	CertificateExpiry model.TLSDependency `json:"-"`
+	CAExpiry          model.TLSDependency `json:"-"`
 }
 
 func (s *LastGoodSecret) toSecret() *snapshot.Secret {

@@ -131,6 +131,7 @@ func (ib *ingressBuild) chooseClientCA() (clientCA *certs.Authority, caIngress *
 				ib.Name, caIngress.Key()))
 		default:
 			ib.handshake.usesHostCA[e] = true
+			ib.DependOn(requestedCAs[i].Dependencies...)
 		}
 	}
 	return clientCA, caIngress

@@ -91,6 +91,7 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 		return
 	}
 	var pemTexts, hashes []string
+	var lastCA model.TLSDependency
 	size := 0
 	for _, bundle := range l.ClientCAs.Bundles {
 		switch parsed := g.readBundle(bundle.PEM); {
@@ -103,6 +104,7 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 			pemTexts = append(pemTexts, parsed.pem)
 			hashes = append(hashes, parsed.hash)
 			size += len(parsed.pem)
+			lastCA = lastCA.OrLaterCA(model.TLSDependency{Kind: model.ClientCA, Object: bundle.From, Validity: parsed.lastCA})
 		}
 	}
 	if len(pemTexts) == 0 {
@@ -115,11 +117,12 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 	if g.clientCAs[id] == "" {
 		g.clientCAs[id] = strings.Join(pemTexts, "")
 	}
-	l.ModelListener.Clients = &model.ClientAuthorities{ID: id, PEM: g.clientCAs[id], Optional: l.ClientCAs.Optional}
+	l.ModelListener.Clients = &model.ClientAuthorities{ID: id, PEM: g.clientCAs[id], Optional: l.ClientCAs.Optional, LastCA: lastCA}
 }
 
 type parsedCABundle struct {
 	pem, hash string
+	lastCA    pki.Validity
 	err       error
 }
 
@@ -128,7 +131,7 @@ func (g *gatewayBuild) readBundle(text string) *parsedCABundle {
 	parsed := cmp.Or(g.clientCAsByPEM[text], previousBuild.clientCAsByPEM[text])
 	if parsed == nil {
 		ca, err := pki.ParseCABundle([]byte(text))
-		parsed = &parsedCABundle{pem: string(ca), hash: core.HashOfTexts(string(ca)), err: err}
+		parsed = &parsedCABundle{pem: string(ca), hash: core.HashOfTexts(string(ca)), lastCA: pki.LastCA(ca), err: err}
 	}
 	g.clientCAsByPEM[text] = parsed
 	return parsed

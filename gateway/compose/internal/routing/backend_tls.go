@@ -90,7 +90,9 @@ func (b *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodS
 		Protocols:   settings.Protocols,
 		Ciphers:     settings.Ciphers,
 	}
+	b.DependOn(secret.CertificateExpiry)
 	if settings.Verify {
+		b.DependOn(secret.CAExpiry)
 		identity.CA = secret.CA
 		identity.Depth = zeroIfDefault(settings.Depth, defaultVerifyDepth) // The default is stored as 0, so that equal settings get one ID.
 	}

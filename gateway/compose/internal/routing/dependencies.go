@@ -35,6 +35,7 @@ func (st *Stage) Use(unit core.Unit, out *Output) {
 	st.allFastCGI.Use(out.fastcgis)
 	st.allIPAllowLists.Use(out.ipAllowLists)
 	st.sharedValues.Use(out.filterData)
+	st.allTLSDependencies.Use(out.tlsDependencies)
 	// st.profiles counts the profiles that routes really use. st.profileDemands counts the profiles that routes ask for, including those
 	// that the quota denies.
 	st.profiles.use(out.Profiles)
@@ -75,6 +76,7 @@ func (st *Stage) Release(unit core.Unit, previous, next *Output) {
 	st.allFastCGI.Release(previous.fastcgis)
 	st.allIPAllowLists.Release(previous.ipAllowLists)
 	st.sharedValues.Release(previous.filterData)
+	st.allTLSDependencies.Release(previous.tlsDependencies)
 	st.profiles.release(previous.Profiles)
 	st.profileDemands.release(previous.demandedProfiles)
 	if id := previous.Host.Certificate; id != "" {

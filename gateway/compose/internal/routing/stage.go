@@ -36,6 +36,8 @@ type Stage struct {
 	allIPAllowLists collection.Catalog[model.IPAllowListID, model.IPAllowList]
 	sharedValues    collection.Catalog[string, model.Shared] // data that filters refer to by name, such as API keys
 
+	allTLSDependencies collection.Catalog[string, model.TLSDependency]
+
 	parsedSecrets filter.Memo // data that filters have parsed from Secrets
 
 	profiles       profileCounts
@@ -58,6 +60,7 @@ func New(state *core.State, certificates *certs.Stage, upstreams *upstream.Stage
 		allFastCGI:           collection.NewCatalog[model.FastCGIID, model.FastCGI](),
 		allIPAllowLists:      collection.NewCatalog[model.IPAllowListID, model.IPAllowList](),
 		sharedValues:         collection.NewCatalog[string, model.Shared](),
+		allTLSDependencies:   collection.NewCatalog[string, model.TLSDependency](),
 		parsedSecrets:        filter.Memo{},
 		profiles:             newProfileCounts(),
 		profileDemands:       newProfileDemands(),
@@ -76,6 +79,7 @@ func (st *Stage) AddTo(m *model.Model) {
 	m.FastCGI = st.allFastCGI.Sorted()
 	m.Clients = st.allIPAllowLists.Sorted()
 	m.Shared = st.sharedValues.Sorted()
+	m.RouteTLSDependencies = st.allTLSDependencies.Sorted()
 	m.Profiles = st.modelProfiles(m.Gateways)
 }
 

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"fmt"
 	"slices"
 
 	"headgate/gateway/claim"
@@ -35,6 +36,7 @@ type sharedResources struct {
 	overridesByVariant map[string]*claim.Balancing
 	ipAllowLists       map[model.IPAllowListID]*model.IPAllowList
 	filterData         map[string]*model.Shared // values that filters reference by name, such as API keys
+	tlsDependencies    map[string]*model.TLSDependency
 	// demandedProfiles lists the profiles that the routes ask for, once per namespace. The number of profiles is limited, so a route may not
 	// get the one that it asks for.
 	demandedProfiles []profileDemand
@@ -77,6 +79,16 @@ type Builder struct {
 
 func (st *Stage) NewBuilder(d Dialect, name model.HostName, backendCache BackendCache) Builder {
 	return Builder{Stage: st, dialect: d, Name: name, backendCache: backendCache}
+}
+
+// DependOn records what the unit needs for TLS, so that headgate can warn before it expires.
+func (b *Builder) DependOn(dependencies ...model.TLSDependency) {
+	for _, d := range dependencies {
+		if !d.NotAfter.IsZero() {
+			key := fmt.Sprintf("%s %s %d %d %s", d.Kind, d.Object, d.NotBefore.Unix(), d.NotAfter.Unix(), d.Subject)
+			collection.InitAndPut(&b.tlsDependencies, key, &d)
+		}
+	}
 }
 
 func (b *Builder) Done(host *model.Host) Output {
