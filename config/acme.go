@@ -135,14 +135,14 @@ func (v *checker) validateACME(a ACME) {
 	directory, err := url.Parse(a.Directory())
 	isHTTPS := err == nil && directory.Scheme == "https" && directory.Host != ""
 	if !isHTTPS || directory.User != nil {
-		v.fail("acme.ca", "it is not a CA: write letsencrypt, staging, or the https URL of an ACME directory")
+		v.fail("acme.ca", "the value is not a known CA: write letsencrypt, staging, or the https URL of an ACME directory")
 	}
 	if !slices.Contains([]Challenge{HTTP01, TLSALPN01, DNS01}, a.Challenge) {
 		v.fail("acme.challenge", "%q is not a challenge: write http-01, tls-alpn-01 or dns-01", a.Challenge)
 	}
 	hasKeyID, hasKeyFile := a.EAB.KeyID != "", a.EAB.KeyFile != ""
 	if hasKeyID != hasKeyFile {
-		v.fail("acme.eab.keyID", "it goes together with acme.eab.keyFile: write both, or neither")
+		v.fail("acme.eab.keyID", "acme.eab.keyID and acme.eab.keyFile must be set together: write both, or neither")
 	}
 	for _, entry := range []struct{ key, path string }{
 		{"caFile", a.CAFile}, {"eab.keyFile", a.EAB.KeyFile}, {"dns.rfc2136.keyFile", a.DNS.RFC2136.KeyFile},

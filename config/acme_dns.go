@@ -67,17 +67,17 @@ func (v *checker) validateACMEDNS(a ACME) {
 			providerCount++
 		}
 	}
-	const advice = "write one of acme.dns.rfc2136.server, acme.dns.cloudflareTokenFile, acme.dns.acmeSh.provider and acme.dns.hook"
+	const advice = "set exactly one of acme.dns.rfc2136.server, acme.dns.cloudflareTokenFile, acme.dns.acmeSh.provider and acme.dns.hook"
 	switch {
 	case providerCount > 1:
-		v.fail("acme.dns.hook", "there are several ways to change DNS: "+advice)
+		v.fail("acme.dns.hook", "more than one DNS provider is configured: "+advice)
 	case providerCount == 1:
 	case len(a.Wildcards) > 0:
-		v.fail("acme.wildcards", "wildcards are proved by DNS: "+advice)
+		v.fail("acme.wildcards", "wildcard certificates need a DNS provider for the dns-01 challenge: "+advice)
 	case len(a.DNS.Domains) > 0:
-		v.fail("acme.dns.domains", "there is no way to change DNS: "+advice)
+		v.fail("acme.dns.domains", "no DNS provider is configured: "+advice)
 	case a.Challenge == DNS01:
-		v.fail("acme.challenge", "there is no way to change DNS: "+advice)
+		v.fail("acme.challenge", "no DNS provider is configured: "+advice)
 	}
 	v.validateRFC2136(a.DNS.RFC2136)
 	v.validateAcmeSh(a.DNS.AcmeSh)
@@ -90,7 +90,7 @@ var acmeShProvider = lazyregexp.New(`^dns_[A-Za-z0-9_]{1,60}$`)
 func (v *checker) validateAcmeSh(a AcmeSh) {
 	switch {
 	case a.Provider == "" && a != AcmeSh{}:
-		v.fail("acme.dns.acmeSh.provider", "it is missing: write the name of a DNS provider of acme.sh, such as dns_hetzner")
+		v.fail("acme.dns.acmeSh.provider", "the provider is missing: write the name of a DNS provider of acme.sh, such as dns_hetzner")
 	case a.Provider != "" && !acmeShProvider.MatchString(a.Provider):
 		v.fail("acme.dns.acmeSh.provider", "%q is not a DNS provider of acme.sh: write a name such as dns_hetzner, without .sh", a.Provider)
 	}
@@ -108,6 +108,7 @@ func (v *checker) validateRFC2136(server RFC2136) {
 	}
 	algorithms := []string{"hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"}
 	if !slices.Contains(algorithms, server.Algorithm) {
-		v.fail("acme.dns.rfc2136.algorithm", "%q is not known: write hmac-sha256, or the same with 1, 224, 384 or 512", server.Algorithm)
+		v.fail("acme.dns.rfc2136.algorithm",
+			"%q is not a known algorithm: write hmac-sha1, hmac-sha224, hmac-sha256, hmac-sha384 or hmac-sha512", server.Algorithm)
 	}
 }

@@ -126,7 +126,8 @@ func (v *checker) validatePolicyAttachments(c *Config, listKey string, list []De
 		switch {
 		case p.Targets == nil:
 		case listKey != "policies":
-			v.fail(key+".targets", "a policy of a class applies to the whole class: move the entry to the top-level key policies")
+			v.fail(key+".targets", "a policy under ingressClasses cannot have targets, because it applies to the whole class: "+
+				"move the entry to the top-level key policies")
 		case len(p.Targets) == 0:
 			v.fail(key+".targets", "the list is empty: name an object, or remove the entry")
 		case len(p.Namespaces) > 0:
@@ -150,7 +151,8 @@ func (v *checker) validateReplaced(c *Config, key string, r Replaced) {
 	case r.Object != "":
 		v.validateReplacedObject(c, key, r)
 	case foreign.ReferredKind(r.Annotation) != "": // the annotation lists objects, such as Traefik Middlewares
-		v.fail(key+".annotation", "%s only names other objects: replace each of them, with object: %s/NAMESPACE/NAME",
+		v.fail(key+".annotation",
+			"the annotation %s only refers to other objects: add an entry for each of those objects instead, with object: %s/NAMESPACE/NAME",
 			r.Annotation, foreign.ReferredKind(r.Annotation))
 	default:
 		v.requireMatch(key+".annotation", r.Annotation, annotationName,

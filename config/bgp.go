@@ -199,7 +199,7 @@ func (c Config) CheckAnnouncementModes(next Config) error {
 	after := next.BGPPlan()
 	for _, g := range c.VIP.All() {
 		if g.Mode(before) != g.Mode(after) {
-			return fmt.Errorf("the VIP %s is to be announced in another way: systemctl restart headgate-vip", g.Name)
+			return fmt.Errorf("the announcement method of VIP %s has changed: run 'systemctl restart headgate-vip'", g.Name)
 		}
 	}
 	return nil

@@ -48,7 +48,8 @@ func (v *checker) validateBGP(c *Config) {
 			sharesPool := slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && earlier.selectsPool(p) })
 			sharesAddresses := sharesVIP || sharesPool
 			if sharesAddresses && a.mode() != earlier.mode() {
-				v.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both",
+				v.fail(key+".from",
+					"bgp.advertisements[%d] announces some of the same addresses with from: %s; use the same value of from in both entries",
 					j, earlier.mode())
 			}
 		}
@@ -60,7 +61,7 @@ func (v *checker) validateBGP(c *Config) {
 	case len(section.Peers) > 0 && len(section.Advertisements) == 0 && !readsMetalLB:
 		v.fail("bgp.advertisements", "nothing is announced to the peers: write [{from: all}] for all VIPs and pools")
 	case len(section.Peers) == 0 && len(section.Advertisements) > 0 && !readsMetalLB:
-		v.fail("bgp.peers", "nobody hears the advertisements: write the routers, such as [{address: 192.0.2.1, asn: 64500}]")
+		v.fail("bgp.peers", "advertisements are configured, but no peers: list the routers, such as [{address: 192.0.2.1, asn: 64500}]")
 	}
 }
 
@@ -91,13 +92,14 @@ func (v *checker) validateBGPPeer(key string, p BGPPeer) {
 		v.fail(key+".address", "%q is not the address of a router: write one such as 192.0.2.1 or 2001:db8::1", p.Address)
 	// A link-local address must have an interface as its zone, and any other address must not.
 	case linkLocal != hasInterfaceZone:
-		v.fail(key+".address", "%q: a link-local IPv6 address needs an interface, and no other takes one: write one such as fe80::1%%eth0",
+		v.fail(key+".address", "%q: a link-local IPv6 address needs an interface, as in fe80::1%%eth0, and any other address must not have one",
 			p.Address)
 	}
 	source := addrOrZero(p.Source)
 	validSource := source.IsValid() && !source.IsUnspecified() && source.Is4() == address.Is4()
 	if p.Source != "" && !validSource {
-		v.fail(key+".source", "%q is not an address of the peer's family: write one of this host, or remove the key", p.Source)
+		v.fail(key+".source",
+			"%q is not an address of the peer's IP family: write an address of this host in that family, or remove the key", p.Source)
 	}
 	requireInRange(v, key+".port", p.Port, 0, 65535)
 	if p.ASN == 0 {
@@ -126,7 +128,7 @@ func (v *checker) validateBGPTimers(key string, p BGPPeer) {
 	}
 	hasBFDTimers := p.BFDInterval != 0 || p.BFDMultiplier != 0
 	if hasBFDTimers && !p.BFD {
-		v.fail(key+".bfd", "the peer has timers for BFD, which is off: write bfd: true, or remove them")
+		v.fail(key+".bfd", "the peer has BFD timers, but BFD is off: write bfd: true, or remove the timers")
 	}
 }
 
@@ -143,7 +145,7 @@ func (v *checker) validateBGPPassword(key string, p BGPPeer) {
 	requireInRange(v, key+".tcpAO.sendID", p.TCPAO.SendID, 0, 255)
 	requireInRange(v, key+".tcpAO.receiveID", p.TCPAO.ReceiveID, 0, 255)
 	if p.PasswordFile == "" {
-		v.fail(key+".tcpAO", "TCP-AO has no key: write the peer's passwordFile")
+		v.fail(key+".tcpAO", "TCP-AO needs a key: set passwordFile for this peer")
 	}
 }
 
@@ -187,7 +189,8 @@ func (v *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config
 	isAggregate := ipv4Length < ipv4Bits || ipv6Length < ipv6Bits
 	selectsOneVIP := len(a.VIPs) == 1 && len(a.Pools) == 0
 	if isAggregate && a.mode() == bgpconfig.Owner && !selectsOneVIP {
-		v.fail(key+".from", "the addresses of an aggregate may have different owners: write from: all, or select one VIP and no pool")
+		v.fail(key+".from",
+			"the addresses of an aggregate route may be owned by different hosts: set 'from: all', or select only one VIP and no pool")
 	}
 }
 

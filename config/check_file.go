@@ -80,12 +80,12 @@ func (l *loader) checkNode(node *yaml.Node, wantType reflect.Type, key string) [
 		return fail("no value: remove the key to get the default, or write %s", describeType(wantType))
 	case isSection(wantType):
 		if node.Kind != yaml.MappingNode {
-			return fail("%s where keys are expected: write %s", describeNode(node), describeType(wantType))
+			return fail("found %s, but expected a section with keys: write %s", describeNode(node), describeType(wantType))
 		}
 		return l.checkSection(node, wantType, key)
 	case wantType.Kind() == reflect.Slice:
 		if node.Kind != yaml.SequenceNode {
-			return fail("%s where a list is expected: write its entries in [ ]", describeNode(node))
+			return fail("found %s, but expected a list: write its entries in [ ]", describeNode(node))
 		}
 		var errs []*FieldError
 		for i, entry := range node.Content {
@@ -93,7 +93,7 @@ func (l *loader) checkNode(node *yaml.Node, wantType reflect.Type, key string) [
 		}
 		return errs
 	case node.Kind != yaml.ScalarNode || !scalarMatchesType(node, wantType):
-		return fail("%s where %s is expected", describeNode(node), describeType(wantType))
+		return fail("found %s, but expected %s", describeNode(node), describeType(wantType))
 	}
 	return nil
 }

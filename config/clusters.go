@@ -69,7 +69,7 @@ func (v *checker) validateClusters(c *Config) {
 	c.Clusters = slices.Clone(c.Clusters) // other copies of the Config share the list
 	homeIndex := slices.IndexFunc(c.Clusters, func(cluster Cluster) bool { return cluster.Home })
 	if homeIndex < 0 {
-		v.fail("clusters", "there is no primary cluster: list the cluster that has the routes too, such as {name: blue, home: true}")
+		v.fail("clusters", "there is no primary cluster: add the cluster that holds the routes, such as {name: blue, home: true}")
 		return
 	}
 	v.completeHomeCluster(fmt.Sprintf("clusters[%d]", homeIndex), c, &c.Clusters[homeIndex])
@@ -96,7 +96,7 @@ func (v *checker) completeHomeCluster(key string, c *Config, home *Cluster) {
 	case home.Kubeconfig == "":
 		home.Kubeconfig = c.Kubeconfig
 	case home.Kubeconfig != c.Kubeconfig:
-		v.fail(key+".kubeconfig", "the primary cluster is read with %s, but the key kubeconfig names %s: remove that key",
+		v.fail(key+".kubeconfig", "the primary cluster uses the kubeconfig %s, but the top-level key kubeconfig is %s: remove the top-level key",
 			home.Kubeconfig, c.Kubeconfig)
 	}
 }
@@ -106,7 +106,7 @@ func (v *checker) validateCluster(key string, cluster Cluster) {
 	if cluster.Weight != nil {
 		requireInRange(v, key+".weight", *cluster.Weight, 0, MaxClusterWeight)
 		if cluster.Standby && *cluster.Weight > 0 {
-			v.fail(key+".standby", "a standby has no weight: remove weight or standby")
+			v.fail(key+".standby", "a standby cluster cannot have a weight: remove weight or standby")
 		}
 	}
 	if !cluster.Home && cluster.Kubeconfig == "" {

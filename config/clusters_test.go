@@ -54,7 +54,7 @@ func TestMistakesInClusters(t *testing.T) {
 		blue + "{name: green, kubeconfig: /b, namespaces: [a]}":                       "belongs to cluster blue",
 		blue + "{name: green, kubeconfig: /g, home: true}":                            "is the primary cluster already",
 		blue + "{name: g, kubeconfig: /g, namespaces: [a], weight: 101}":              "clusters[1].weight",
-		blue + "{name: g, kubeconfig: /g, namespaces: [a], weight: 5, standby: true}": "a standby has no weight",
+		blue + "{name: g, kubeconfig: /g, namespaces: [a], weight: 5, standby: true}": "a standby cluster cannot have a weight",
 		blue + strings.Repeat("{name: g}, ", 8):                                       "at most 8",
 	} {
 		_, err := loadClusters(t, "kubeconfig: /b\nclusters: ["+entries+"]")

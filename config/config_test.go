@@ -193,21 +193,21 @@ func TestBadValues(t *testing.T) {
 			"stateDir: /s\rvip: {notify: [*hunter2]}",
 			"F:2: not YAML: an alias has no complete anchor before it: put a value that begins with * into quotes",
 		},
-		{"vip: {notify: /bin/page --token hunter2}", "F:1: vip.notify: text where a list is expected: write its entries in [ ]"},
+		{"vip: {notify: /bin/page --token hunter2}", "F:1: vip.notify: found text, but expected a list: write its entries in [ ]"},
 		// The next two files are UTF-16. The first has a comment line and then "a: [". The second ends in the middle of a character.
 		{"#\x00\n\x00a\x00:\x00 \x00[\x00", "F:2: not YAML: did not find expected node content"},
 		{"\xff\xfea\x00:", "F:1: not YAML: it is binary data, UTF-32 or damaged UTF-16: save it as UTF-8 text"},
 		{"a: [", "F:1: not YAML: did not find expected node content"},
 		{"stateDir: /s\nproxy: mode: managed\n", "F:2: not YAML: mapping values are not allowed in this context"},
 		{"sslRedirect: true\n---\nsslRedirect: false", "F:2: more than one YAML document: keep one, without ---"},
-		{"- a", "F:1: a list where keys are expected: write {kubeconfig: …}"},
-		{"proxy: managed", `F:1: proxy: text where keys are expected: write {mode: …}`},
-		{"manifests: /a", `F:1: manifests: text where a list is expected: write its entries in [ ]`},
+		{"- a", "F:1: found a list, but expected a section with keys: write {kubeconfig: …}"},
+		{"proxy: managed", `F:1: proxy: found text, but expected a section with keys: write {mode: …}`},
+		{"manifests: /a", `F:1: manifests: found text, but expected a list: write its entries in [ ]`},
 		{"manifests:", "F:1: manifests: no value: remove the key to get the default, or write [] or a list"},
 		{"manifests: [\"\"]", "F:1: manifests[0]: the path is empty: write a folder"},
 		{"manifests: [/a, /a/]", `F:1: manifests[1]: "/a/" is listed twice: keep one`},
-		{"kubeconfig: 5", `F:1: kubeconfig: a number where text (in quotes, such as "x") is expected`},
-		{"kubeconfig: [a]", `F:1: kubeconfig: a list where text (in quotes, such as "x") is expected`},
+		{"kubeconfig: 5", `F:1: kubeconfig: found a number, but expected text (in quotes, such as "x")`},
+		{"kubeconfig: [a]", `F:1: kubeconfig: found a list, but expected text (in quotes, such as "x")`},
 		{"namespaces: [Shop]", `F:1: namespaces[0]: "Shop" is not a namespace: write a DNS label such as shop`},
 		{"ingressClass: \"\"", `F:1: ingressClass: "" is not a class name: write letters, digits, '-', '_' and '.', such as headgate`},
 		{"controllerNames: []", "F:1: controllerNames: the list is empty: write [headgate.io/ingress] or leave out the key"},
@@ -219,15 +219,15 @@ func TestBadValues(t *testing.T) {
 			"annotationsPrefix: a.io/",
 			`F:1: annotationsPrefix: "a.io/" is not a DNS name: write one without a slash, such as nginx.ingress.kubernetes.io`,
 		},
-		{"sslRedirect: \"yes\"", `F:1: sslRedirect: text where true or false is expected`},
+		{"sslRedirect: \"yes\"", `F:1: sslRedirect: found text, but expected true or false`},
 		{"listeners: {http: [], https: []}", "F:1: listeners: both lists are empty: write at least one address, such as http: [\"0.0.0.0:80\"]"},
 		{
 			"listeners: {http: [], h2c: true}",
-			"F:1: listeners.h2c: it is HTTP/2 on the http listeners, and listeners.http is empty: write an address there, or h2c: false",
+			"F:1: listeners.h2c: h2c uses the addresses of listeners.http, which is empty: add an address there, or set h2c: false",
 		},
 		{
 			"listeners: {https: [], http3: true}",
-			"F:1: listeners.http3: HTTP/3 is served where https is, and listeners.https is empty: write an address there, or http3: false",
+			"F:1: listeners.http3: HTTP/3 uses the addresses of listeners.https, which is empty: add an address there, or set http3: false",
 		},
 		{"listeners: {http: [\":80\"]}", `F:1: listeners.http[0]: ":80" lacks the address: write 0.0.0.0:80 for IPv4, [::]:80 for IPv6`},
 		{
@@ -243,7 +243,11 @@ func TestBadValues(t *testing.T) {
 		{"listeners: {http: [\"0.0.0.0:443\"]}", "F:1: listeners.https[0]: 0.0.0.0:443 is already in listeners.http[0]: keep one"},
 		{"listeners: {http: [\"[fe80::1%eth0]:80\"]}", `F:1: listeners.http[0]: "[fe80::1%eth0]:80" has a zone: write an address without %`},
 		{"proxy: {mode: auto}", `F:1: proxy.mode: "auto" is not known: write external or managed`},
-		{"proxy: {stopWithDaemon: true}", "F:1: proxy.stopWithDaemon: true needs proxy.mode managed: an external proxy is stopped by systemd"},
+		{
+			"proxy: {stopWithDaemon: true}",
+			"F:1: proxy.stopWithDaemon: this key works only with proxy.mode managed, because systemd stops an external proxy: " +
+				"remove the key, or change proxy.mode",
+		},
 		{
 			"proxy: {binary: nginx}",
 			`F:1: proxy.binary: "nginx" is not an absolute path of letters, digits and ._+-: write one such as /usr/sbin/nginx`,
@@ -262,32 +266,33 @@ func TestBadValues(t *testing.T) {
 			`F:1: proxy.luaCPath: "/a'" is not a Lua search path: write patterns such as /usr/share/lua/5.1/?.lua, with ';' between them`,
 		},
 		{"proxy: {user: \"a b\"}", `F:1: proxy.user: "a b" is not a user name: write one such as www-data`},
-		{"proxy: {workerProcesses: auto}", `F:1: proxy.workerProcesses: text where a whole number is expected`},
+		{"proxy: {workerProcesses: auto}", `F:1: proxy.workerProcesses: found text, but expected a whole number`},
 		{"proxy: {workerProcesses: -1}", "F:1: proxy.workerProcesses: -1 is out of range: write a value from 0 to 1024"},
 		{"proxy: {workerConnections: 10}", "F:1: proxy.workerConnections: 10 is out of range: write a value from 64 to 1048576"},
 		{"proxy: {stateMemory: 32MB}", `F:1: proxy.stateMemory: "32MB" is not a size: write a whole number and KiB, MiB or GiB, such as 32MiB`},
-		{"proxy: {stateMemory: 33554432}", `F:1: proxy.stateMemory: a number where a size such as 32MiB is expected`},
+		{"proxy: {stateMemory: 33554432}", `F:1: proxy.stateMemory: found a number, but expected a size such as 32MiB`},
 		{"proxy: {stateMemory: 1KiB}", "F:1: proxy.stateMemory: 1KiB is out of range: write a value from 1MiB to 16GiB"},
 		{
 			"trustedProxies:\n- 10.0.0.0/8\n- 10.0.0.1/8",
-			`F:3: trustedProxies[1]: "10.0.0.1/8" has bits beyond its length: write 10.0.0.0/8 for the network, or 10.0.0.1/32 for the address`,
+			`F:3: trustedProxies[1]: "10.0.0.1/8" has host bits set: write 10.0.0.0/8 for the network, or 10.0.0.1/32 for the single address`,
 		},
 		{
 			"trustedProxies: [10.0.0.1]",
-			`F:1: trustedProxies[0]: "10.0.0.1" is an address: write 10.0.0.1/32 for this one, or a network such as 10.0.0.0/8`,
+			`F:1: trustedProxies[0]: "10.0.0.1" is an address, not a network: ` +
+				`write 10.0.0.1/32 for this single address, or a network such as 10.0.0.0/8`,
 		},
 		{"trustedProxies: [all]", `F:1: trustedProxies[0]: "all" is not a CIDR: write one such as 10.0.0.0/8 or 2001:db8::/32`},
 		{
 			"trustedProxies: [\"::ffff:10.0.0.0/104\"]", `F:1: trustedProxies[0]: "::ffff:10.0.0.0/104" mixes IPv4 and IPv6: write the IPv4 network`,
 		},
-		{"useForwardedHeaders: 1", `F:1: useForwardedHeaders: a number where true or false is expected`},
+		{"useForwardedHeaders: 1", `F:1: useForwardedHeaders: found a number, but expected true or false`},
 		{"errorBackend: x", `F:1: errorBackend: "x" is not the name of a Service: write namespace/name`},
 		{"globalAuth: {url: 'http://a..b/'}", `F:1: globalAuth.url: "a..b" is not a valid host; write a DNS name or an address`},
 		{
 			"noTLSRedirectLocations: [x]",
 			`F:1: noTLSRedirectLocations[0]: "x" is not a path prefix: write one that begins with '/' and has no spaces`,
 		},
-		{"hsts: {maxAge: 31536000}", `F:1: hsts.maxAge: a number where a duration such as 20ms or 60s is expected`},
+		{"hsts: {maxAge: 31536000}", `F:1: hsts.maxAge: found a number, but expected a duration such as 20ms or 60s`},
 		{"hsts: {maxAge: 1500ms}", "F:1: hsts.maxAge: 1.5s is not in whole seconds (RFC 6797): write one such as 31536000s"},
 		{"hsts: {maxAge: -1s}", `F:1: hsts.maxAge: "-1s" is not a duration: write a number and ms, s, m or h, such as 20ms`},
 		{"defaultCertificate: tls", `F:1: defaultCertificate: "tls" does not name a Secret: write namespace/name`},
@@ -298,7 +303,7 @@ func TestBadValues(t *testing.T) {
 		},
 		{
 			"publish: {addresses: [0.0.0.0]}",
-			`F:1: publish.addresses[0]: "0.0.0.0" is not an address that clients can reach: write the one they use`,
+			`F:1: publish.addresses[0]: "0.0.0.0" is not an address that clients can reach: write the address that clients connect to`,
 		},
 		{"publish: {httpsPort: 0}", "F:1: publish.httpsPort: 0 is out of range: write a value from 1 to 65535"},
 		{"upstreams: {allow: [x]}", `F:1: upstreams.allow[0]: "x" is not a CIDR: write one such as 10.0.0.0/8 or 2001:db8::/32`},
@@ -337,12 +342,13 @@ func TestBadValues(t *testing.T) {
 		{"stateDir: var", `F:1: stateDir: "var" is not an absolute path of letters, digits and ._+-: write one such as /var/lib/headgate`},
 		{
 			"stateDir: /x/\nruntimeDir: /x",
-			"F:2: runtimeDir: it is the same folder as stateDir: write another; one survives a reboot, the other must not",
+			"F:2: runtimeDir: this is the same folder as stateDir: " +
+				"write another folder, because stateDir must survive a reboot and runtimeDir must not",
 		},
-		{"stateDir: /", "F:1: stateDir: the root folder cannot be used: write a folder of its own"},
+		{"stateDir: /", "F:1: stateDir: the root folder cannot be used: write a folder that only headgate uses"},
 		{
 			"runtimeDir: /" + strings.Repeat("r", 80),
-			"F:1: runtimeDir: the path has 81 bytes, and the sockets in it leave room for 80: write a shorter one",
+			"F:1: runtimeDir: the path has 81 bytes, but the socket paths in this folder allow at most 80: write a shorter path",
 		},
 		{"log: {level: verbose}", `F:1: log.level: "verbose" is not known: write debug or info or warn or error`},
 		{"log: {format: xml}", `F:1: log.format: "xml" is not known: write text or json or journal`},
@@ -352,7 +358,7 @@ func TestBadValues(t *testing.T) {
 		{"reconcile: {maxDelay: 1ms}", "F:1: reconcile.maxDelay: 1ms is out of range: write a value from 20ms to 10s"},
 		{
 			"sslRedirect: 1\nhttps: x",
-			"F:1: sslRedirect: a number where true or false is expected\nF:2: https: unknown key: write listeners: {https: …}",
+			"F:1: sslRedirect: found a number, but expected true or false\nF:2: https: unknown key: write listeners: {https: …}",
 		},
 	} {
 		t.Run(c.yaml, func(t *testing.T) {
@@ -449,7 +455,7 @@ func TestSources(t *testing.T) {
 	}
 	both := writeConfigFile(t, "kubeconfig: /k\nmanifests: [/m]")
 	_, err := Load(both, nil, SourceRequired)
-	want := both + ":2: manifests: kubeconfig is set as well, and there is one source only: remove kubeconfig (" + both +
+	want := both + ":2: manifests: kubeconfig is set as well, but only one source of objects is allowed: remove kubeconfig (" + both +
 		":1) or manifests (" + both + ":2)"
 	if err == nil || err.Error() != want {
 		t.Errorf("both: %v\nwant: %s", err, want)
@@ -547,8 +553,8 @@ func TestAHostWithoutIPv6(t *testing.T) {
 	expectConfig(t, want, c)
 
 	for _, c := range []struct{ yaml, want string }{
-		{`listeners: {http: ["[::]:80"]}`, ":1: listeners.http[0]: [::]:80 is IPv6, which this host's kernel does not have"},
-		{`listeners: {https: ["0.0.0.0:443", "[2001:db8::1]:443"]}`, ":1: listeners.https[1]: [2001:db8::1]:443 is IPv6"},
+		{`listeners: {http: ["[::]:80"]}`, ":1: listeners.http[0]: [::]:80 is an IPv6 address, but IPv6 is disabled in this host's kernel"},
+		{`listeners: {https: ["0.0.0.0:443", "[2001:db8::1]:443"]}`, ":1: listeners.https[1]: [2001:db8::1]:443 is an IPv6 address"},
 	} {
 		file := writeConfigFile(t, c.yaml)
 		if _, err := host.Load(file, nil, SourceOptional); err == nil || !strings.HasPrefix(err.Error(), file+c.want) {

@@ -87,7 +87,7 @@ func (v *checker) validateControlPlane(c *Config) {
 		case plane.VIP().IsValid() && node.Is4() != plane.VIP().Is4():
 			v.fail(key, "%s and the VIP %s are of different IP families: write addresses of one family", node, plane.VIP())
 		case belongsToEdgeHosts:
-			v.fail(key, "%s is an address of the edge hosts, which cannot forward to themselves: write that of another machine", node)
+			v.fail(key, "%s is an address of the edge hosts, which cannot forward to themselves: write the address of another machine", node)
 		case slices.Contains(seen, node):
 			v.fail(key, "%s is listed twice: keep one", node)
 		}

@@ -55,7 +55,7 @@ func (v *checker) validateDashboard(d *Dashboard) {
 	switch a, err := netip.ParseAddrPort(d.Listen); {
 	case d.Listen == "":
 		if d.URL != "" {
-			v.fail("dashboard.url", "dashboard.listen is empty, so there is nothing to publish: remove one of the two")
+			v.fail("dashboard.url", "dashboard.listen is empty, so the dashboard is off: set dashboard.listen, or remove dashboard.url")
 		}
 	case err != nil:
 		v.fail("dashboard.listen", "%q is not address:port: write 127.0.0.1:9792, or \"\" to turn the dashboard off", d.Listen)
@@ -73,7 +73,7 @@ func (v *checker) validateDashboard(d *Dashboard) {
 	if d.Service != "" {
 		v.requireMatch("dashboard.service", d.Service, objectKeyPattern, "namespace/name: write one such as headgate-system/dashboard")
 		if d.URL == "" {
-			v.fail("dashboard.service", "dashboard.url is empty: write there the URL of the Ingress that leads to this Service")
+			v.fail("dashboard.service", "dashboard.url is empty: set it to the URL of the Ingress that leads to this Service")
 		}
 	}
 	for i, t := range d.Tokens {

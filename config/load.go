@@ -273,17 +273,17 @@ func (l *loader) checkSource(c *Config) []*FieldError {
 	case c.Standalone && hasSourceSettings:
 		return []*FieldError{
 			{
-				Key: "standalone",
-				Message: "kubeconfig, manifests or namespaces is set as well: remove standalone; " +
-					"headgate apply also works beside a cluster or a folder",
+				Key:     "standalone",
+				Message: "kubeconfig, manifests or namespaces is set as well: remove standalone; 'headgate apply' works without it, too",
 			},
 		}
 	case c.Standalone:
 	case c.Kubeconfig != "" && len(c.Manifests) > 0:
-		return []*FieldError{{Key: "manifests", Message: "kubeconfig is set as well, and there is one source only: remove kubeconfig (" +
-			originOrDefault(l.originOf("kubeconfig")) + ") or manifests (" + originOrDefault(l.originOf("manifests")) + ")"}}
+		return []*FieldError{{Key: "manifests", Message: "kubeconfig is set as well, but only one source of objects is allowed: " +
+			"remove kubeconfig (" + originOrDefault(l.originOf("kubeconfig")) + ") or manifests (" +
+			originOrDefault(l.originOf("manifests")) + ")"}}
 	case len(c.Manifests) > 0 && len(c.Namespaces) > 0:
-		return []*FieldError{{Key: "namespaces", Message: "it filters what is read from a cluster, and manifests is set: remove it"}}
+		return []*FieldError{{Key: "namespaces", Message: "namespaces applies only to a cluster, but manifests is set: remove namespaces"}}
 	case c.Kubeconfig == "" && len(c.Manifests) == 0 && l.defaultFileMissing:
 		return []*FieldError{{Key: "kubeconfig", Message: "no source of objects, and " + l.file +
 			" does not exist: give --kubeconfig FILE for a cluster or --manifests DIR for a folder, or --standalone for headgate apply alone"}}

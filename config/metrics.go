@@ -88,7 +88,7 @@ func (v *checker) validateRemoteMetrics(c *Config) {
 			remote.Listen)
 	case len(remote.Allow) == 0:
 		v.fail(prefix+"listen",
-			"metrics.remote.allow is empty, so nobody could connect: write there the networks of Prometheus, such as [10.0.0.0/24]")
+			"metrics.remote.allow is empty, so nobody could connect: set it to the networks of Prometheus, such as [10.0.0.0/24]")
 	case c.conflictsWithListener(address):
 		v.fail(prefix+"listen", "the configuration uses port %d for something else: write another one, such as 9789", address.Port())
 	}

@@ -56,7 +56,8 @@ func parseAddr(text string) (netip.Addr, error) {
 // parsePrefix reads a CIDR, and refuses host bits: 10.0.0.1/8 is more likely a mistake than a request for all of 10.0.0.0/8.
 func parsePrefix(text string) (netip.Prefix, error) {
 	if a, err := netip.ParseAddr(text); err == nil {
-		return netip.Prefix{}, fmt.Errorf("%q is an address: write %s/%d for this one, or a network such as 10.0.0.0/8", text, a, a.BitLen())
+		return netip.Prefix{}, fmt.Errorf("%q is an address, not a network: write %s/%d for this single address, "+
+			"or a network such as 10.0.0.0/8", text, a, a.BitLen())
 	}
 	p, err := netip.ParsePrefix(text)
 	if err != nil {
@@ -66,7 +67,7 @@ func parsePrefix(text string) (netip.Prefix, error) {
 		return netip.Prefix{}, fmt.Errorf("%q mixes IPv4 and IPv6: write the IPv4 network", text)
 	}
 	if p != p.Masked() {
-		return netip.Prefix{}, fmt.Errorf("%q has bits beyond its length: write %s for the network, or %s/%d for the address",
+		return netip.Prefix{}, fmt.Errorf("%q has host bits set: write %s for the network, or %s/%d for the single address",
 			text, p.Masked(), p.Addr(), p.Addr().BitLen())
 	}
 	return p, nil

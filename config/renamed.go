@@ -33,7 +33,8 @@ func (l *loader) moveRenamed(c *Config) (errs []*FieldError) {
 			fieldByKey(c, r.current).Set(fieldByKey(c, r.former))
 		case !reflect.DeepEqual(c.Value(r.current), c.Value(r.former)):
 			errs = append(errs, &FieldError{Place: l.originOf(r.former), Key: r.former,
-				Message: "this is the former name of " + r.current + ", which has another value (" + l.originOf(r.current) + "): keep one"})
+				Message: "this is the former name of " + r.current + ", which has another value (" + l.originOf(r.current) +
+					"): keep only one of the two keys"})
 		}
 		fieldByKey(c, r.former).SetZero()
 	}

@@ -48,7 +48,7 @@ func (v *checker) validateRoutedBlocks(section *VIP) {
 			v.fail(key+".via", "%q is not a VIP: write the address from vip.addresses or vip.groups to which the router sends %s",
 				block.Via, to)
 		} else if via.Is4() != to.Addr().Is4() {
-			v.fail(key+".via", "%s and %s are of different families: write a VIP of the same family", via, to)
+			v.fail(key+".via", "%s and %s are of different IP families: write a VIP of the same family", via, to)
 		}
 	}
 }

@@ -116,12 +116,12 @@ func (v *checker) validateTracingEndpoint(endpoint string) {
 	isHTTP := func(scheme string) bool { return scheme == "http" || scheme == "https" }
 	switch {
 	case err != nil || !isHTTP(u.Scheme) || u.Hostname() == "":
-		v.fail(key, "the value is not an http or https URL: write that of an OTLP/HTTP receiver, such as http://127.0.0.1:4318")
+		v.fail(key, "the value is not an http or https URL: write the URL of an OTLP/HTTP receiver, such as http://127.0.0.1:4318")
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
 		v.fail(key, "the URL has a user, a query or a fragment: remove it, and write credentials into tracing.headersFile")
 	case u.Port() != "":
 		if port, err := strconv.ParseUint(u.Port(), 10, 16); err != nil || port == 0 {
-			v.fail(key, "%s is not a port: write 1 to 65535; that of OTLP/HTTP is 4318", u.Port())
+			v.fail(key, "%s is not a port: write 1 to 65535; OTLP/HTTP normally uses 4318", u.Port())
 		}
 	}
 }

@@ -172,10 +172,10 @@ func (v *checker) validateListeners(l *Listeners) {
 		}
 	}
 	if l.HTTP3 && len(l.HTTPS) == 0 {
-		v.fail("listeners.http3", "HTTP/3 is served where https is, and listeners.https is empty: write an address there, or http3: false")
+		v.fail("listeners.http3", "HTTP/3 uses the addresses of listeners.https, which is empty: add an address there, or set http3: false")
 	}
 	if l.H2C && len(l.HTTP) == 0 {
-		v.fail("listeners.h2c", "it is HTTP/2 on the http listeners, and listeners.http is empty: write an address there, or h2c: false")
+		v.fail("listeners.h2c", "h2c uses the addresses of listeners.http, which is empty: add an address there, or set h2c: false")
 	}
 	check("listeners.http", l.HTTP)
 	check("listeners.https", l.HTTPS)
@@ -186,7 +186,8 @@ func (h Host) checkSupported(c *Config) []*FieldError {
 	check := func(key string, list []netip.AddrPort) {
 		for i, a := range list {
 			if h.NoIPv6 && a.Addr().Is6() {
-				v.fail(fmt.Sprintf("%s[%d]", key, i), "%s is IPv6, which this host's kernel does not have: remove it, or boot without ipv6.disable=1",
+				v.fail(fmt.Sprintf("%s[%d]", key, i),
+					"%s is an IPv6 address, but IPv6 is disabled in this host's kernel: remove the address, or boot without ipv6.disable=1",
 					a)
 			}
 		}
@@ -198,7 +199,8 @@ func (h Host) checkSupported(c *Config) []*FieldError {
 
 func (v *checker) validateProxy(p *Proxy) {
 	if p.StopWithDaemon && p.Mode == External {
-		v.fail("proxy.stopWithDaemon", "true needs proxy.mode managed: an external proxy is stopped by systemd")
+		v.fail("proxy.stopWithDaemon",
+			"this key works only with proxy.mode managed, because systemd stops an external proxy: remove the key, or change proxy.mode")
 	}
 	if p.Binary != "" {
 		v.requireMatch("proxy.binary", p.Binary, safePath,
@@ -254,7 +256,7 @@ func (v *checker) validatePublishedAddresses(listKey string, addresses []string)
 		key := fmt.Sprintf("%s[%d]", listKey, i)
 		if addr, err := netip.ParseAddr(a); err == nil {
 			if addr.Zone() != "" || addr.IsUnspecified() {
-				v.fail(key, "%q is not an address that clients can reach: write the one they use", a)
+				v.fail(key, "%q is not an address that clients can reach: write the address that clients connect to", a)
 			}
 			continue
 		}
@@ -311,15 +313,16 @@ func (v *checker) validateDirectories(c *Config) {
 	}
 	c.StateDir, c.RuntimeDir = filepath.Clean(c.StateDir), filepath.Clean(c.RuntimeDir)
 	if len(c.RuntimeDir) > maxRuntimeDir {
-		v.fail("runtimeDir", "the path has %d bytes, and the sockets in it leave room for %d: write a shorter one",
+		v.fail("runtimeDir", "the path has %d bytes, but the socket paths in this folder allow at most %d: write a shorter path",
 			len(c.RuntimeDir), maxRuntimeDir)
 	}
 	for _, d := range []struct{ key, path string }{{"stateDir", c.StateDir}, {"runtimeDir", c.RuntimeDir}} {
 		if d.path == "/" {
-			v.fail(d.key, "the root folder cannot be used: write a folder of its own")
+			v.fail(d.key, "the root folder cannot be used: write a folder that only headgate uses")
 		}
 	}
 	if c.StateDir == c.RuntimeDir {
-		v.fail("runtimeDir", "it is the same folder as stateDir: write another; one survives a reboot, the other must not")
+		v.fail("runtimeDir",
+			"this is the same folder as stateDir: write another folder, because stateDir must survive a reboot and runtimeDir must not")
 	}
 }

@@ -239,10 +239,10 @@ func ParseVIP(text string) (netip.Prefix, error) {
 	case !a.IsGlobalUnicast() || p.Bits() == 0:
 		return netip.Prefix{}, fmt.Errorf("%q cannot be a VIP: write a unicast address that clients reach, such as 192.0.2.10", text)
 	case a == p.Masked().Addr() && hasReservedAddresses:
-		return netip.Prefix{}, fmt.Errorf("%q is the address of the network itself: write one of a host in it, such as %s/%d",
+		return netip.Prefix{}, fmt.Errorf("%q is the address of the network itself: write a host address in that network, such as %s/%d",
 			text, a.Next(), p.Bits())
 	case a.Is4() && hasReservedAddresses && !p.Contains(a.Next()):
-		return netip.Prefix{}, fmt.Errorf("%q is the broadcast address of its network: write one of a host in it, such as %s/%d",
+		return netip.Prefix{}, fmt.Errorf("%q is the broadcast address of its network: write a host address in that network, such as %s/%d",
 			text, a.Prev(), p.Bits())
 	}
 	return p, nil
@@ -299,7 +299,7 @@ func (v *checker) validateVIP(c *Config) {
 	section := &c.VIP
 	v.requirePort("vip.listen", section.Listen, 7947)
 	if section.Listen == c.Gossip.Listen {
-		v.fail("vip.listen", "%s is gossip.listen already: write another port", section.Listen)
+		v.fail("vip.listen", "gossip.listen already uses %s: write another port", section.Listen)
 	}
 	if section.Heartbeat != 0 {
 		requireInRange(v, "vip.heartbeat", section.Heartbeat, Duration(10*time.Millisecond), Duration(10*time.Second))
@@ -350,7 +350,7 @@ func (v *checker) rejectVIPsAsHostAddresses(c *Config) {
 	}
 	refuse := func(key string, a netip.Addr) {
 		if vips[a.Unmap()] {
-			v.fail(key, "%s is a VIP: write an address that one host has all the time", a)
+			v.fail(key, "%s is a VIP: write the permanent address of a host", a)
 		}
 	}
 	refuse("gossip.listen", c.Gossip.Listen.Addr())
@@ -394,7 +394,7 @@ func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 	all := section.All()
 	if len(all) > maxVIPs {
 		v.fail("vip.addresses",
-			"%d VIPs are too many, at most %d have an owner of their own: write a group of addresses that move together into vip.groups",
+			"%d independent VIPs are too many, because the limit is %d: put addresses that can move together into one entry of vip.groups",
 			len(all), maxVIPs)
 	}
 	keyByName := map[string]string{}
@@ -410,7 +410,7 @@ func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 		if g.Interface != "" {
 			v.requireMatch(interfaceKey, g.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
 		} else if g.Mode(plan) == bgpconfig.ARP {
-			v.fail("vip.interface", "no interface for %s: write the one that clients reach, such as eth0", key)
+			v.fail("vip.interface", "no interface is set for %s: write the interface on which clients reach this host, such as eth0", key)
 		}
 		if other, found := keyByName[g.Name]; found {
 			v.fail(key, "the VIP %q is already in %s: keep one", g.Name, other)
@@ -419,7 +419,7 @@ func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 		v.validateVIPAddresses(g.Addresses, addressKey, keyByAddress)
 	}
 	if len(keyByAddress) > maxVIPAddresses {
-		v.fail("vip.groups", "%d addresses are too many: at most %d", len(keyByAddress), maxVIPAddresses)
+		v.fail("vip.groups", "%d addresses are too many: the limit is %d", len(keyByAddress), maxVIPAddresses)
 	}
 }
 

@@ -101,16 +101,16 @@ func TestBadVIPs(t *testing.T) {
 		{"gossip: {members: [a, a]}", `F:1: gossip.members[1]: "a" is listed twice: keep one`},
 		{
 			"gossip:\n  members: [a]\n  peers: [b]",
-			"F:3: gossip.peers: this is the former name of gossip.members, which has another value (F:2): keep one",
+			"F:3: gossip.peers: this is the former name of gossip.members, which has another value (F:2): keep only one of the two keys",
 		},
 		{
 			"gossip: {group: headgate, cluster: b}",
-			"F:1: gossip.cluster: this is the former name of gossip.group, which has another value (F:1): keep one",
+			"F:1: gossip.cluster: this is the former name of gossip.group, which has another value (F:1): keep only one of the two keys",
 		},
 		{"gossip: {peer: [a]}", "F:1: gossip.peer: unknown key: did you mean gossip.peers?"},
 		{
 			"vip: {addresses: [192.0.2.10]}",
-			"F:1: vip.interface: no interface for vip.addresses[0]: write the one that clients reach, such as eth0",
+			"F:1: vip.interface: no interface is set for vip.addresses[0]: write the interface on which clients reach this host, such as eth0",
 		},
 		{
 			"vip: {interface: a/b, addresses: [192.0.2.10]}",
@@ -138,27 +138,29 @@ func TestBadVIPs(t *testing.T) {
 		},
 		{
 			"vip: {interface: eth0, addresses: [192.0.2.0/24]}",
-			`F:1: vip.addresses[0]: "192.0.2.0/24" is the address of the network itself: write one of a host in it, such as 192.0.2.1/24`,
+			`F:1: vip.addresses[0]: "192.0.2.0/24" is the address of the network itself: write a host address in that network, such as 192.0.2.1/24`,
 		},
 		{
 			"vip: {interface: eth0, addresses: [\"2001:db8::/64\"]}",
-			`F:1: vip.addresses[0]: "2001:db8::/64" is the address of the network itself: write one of a host in it, such as 2001:db8::1/64`,
+			`F:1: vip.addresses[0]: "2001:db8::/64" is the address of the network itself: ` +
+				`write a host address in that network, such as 2001:db8::1/64`,
 		},
 		{
 			"vip: {interface: eth0, addresses: [192.0.2.255/24]}",
-			`F:1: vip.addresses[0]: "192.0.2.255/24" is the broadcast address of its network: write one of a host in it, such as 192.0.2.254/24`,
+			`F:1: vip.addresses[0]: "192.0.2.255/24" is the broadcast address of its network: ` +
+				`write a host address in that network, such as 192.0.2.254/24`,
 		},
 		{
 			"{gossip: {peers: [192.0.2.9, \"192.0.2.10:7946\"]}, vip: {interface: eth0, addresses: [192.0.2.10/24]}}",
-			`F:1: gossip.peers[1]: 192.0.2.10 is a VIP: write an address that one host has all the time`,
+			`F:1: gossip.peers[1]: 192.0.2.10 is a VIP: write the permanent address of a host`,
 		},
 		{
 			"{gossip: {listen: \"192.0.2.10:7946\"}, vip: {interface: eth0, addresses: [192.0.2.10]}}",
-			`F:1: gossip.listen: 192.0.2.10 is a VIP: write an address that one host has all the time`,
+			`F:1: gossip.listen: 192.0.2.10 is a VIP: write the permanent address of a host`,
 		},
 		{
 			"vip: {interface: eth0, listen: \"[2001:db8::1]:7947\", addresses: [\"2001:DB8:0::1\"]}",
-			`F:1: vip.listen: 2001:db8::1 is a VIP: write an address that one host has all the time`,
+			`F:1: vip.listen: 2001:db8::1 is a VIP: write the permanent address of a host`,
 		},
 		{
 			"vip: {routed: [{to: 198.51.100.1, via: 192.0.2.10}]}",
@@ -175,7 +177,7 @@ func TestBadVIPs(t *testing.T) {
 		},
 		{
 			"vip: {interface: eth0, addresses: [192.0.2.10], routed: [{to: \"2001:db8::/64\", via: 192.0.2.10}]}",
-			"F:1: vip.routed[0].via: 192.0.2.10 and 2001:db8::/64 are of different families: write a VIP of the same family",
+			"F:1: vip.routed[0].via: 192.0.2.10 and 2001:db8::/64 are of different IP families: write a VIP of the same family",
 		},
 		{
 			"vip: {interface: eth0, addresses: [192.0.2.10], routed: [{to: 10.0.0.0/8, via: 192.0.2.10}, {to: 10.1.0.0/16, via: 192.0.2.10}]}",
@@ -183,7 +185,7 @@ func TestBadVIPs(t *testing.T) {
 		},
 		{"vip: {priority: 255}", "F:1: vip.priority: 255 is out of range: write a value from 1 to 254"},
 		// 0.0.0.0:7946 is the default of gossip.listen.
-		{"vip: {listen: \"0.0.0.0:7946\"}", "F:1: vip.listen: 0.0.0.0:7946 is gossip.listen already: write another port"},
+		{"vip: {listen: \"0.0.0.0:7946\"}", "F:1: vip.listen: gossip.listen already uses 0.0.0.0:7946: write another port"},
 		{"vip: {heartbeat: 1ms}", "F:1: vip.heartbeat: 1ms is out of range: write a value from 10ms to 10s"},
 		{"vip: {hook: [run.sh]}", `F:1: vip.hook[0]: "run.sh" is not an absolute path of letters, digits and ._+-: ` +
 			`write the program first, such as /etc/headgate/assign-ip`},
@@ -237,7 +239,7 @@ func TestTooManyVIPs(t *testing.T) {
 		many = append(many, fmt.Sprintf("192.0.2.%d", i+1))
 	}
 	_, err := Load(writeConfigFile(t, "vip: {interface: eth0, addresses: ["+strings.Join(many, ", ")+"]}"), nil, SourceOptional)
-	if err == nil || !strings.Contains(err.Error(), "65 VIPs are too many, at most 64 have an owner of their own: write a group") {
+	if err == nil || !strings.Contains(err.Error(), "65 independent VIPs are too many, because the limit is 64: put addresses") {
 		t.Errorf("got %v, want an error about too many VIPs", err)
 	}
 }

@@ -188,13 +188,14 @@ func (a *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.Co
 	wasReadBefore := a.lastGood.ConfigMap != ""
 	switch {
 	case unreadable != "" && wasReadBefore:
-		a.fail(wholeConfigMap, "it cannot be read: %s; until then its last values apply", unreadable)
+		a.fail(wholeConfigMap, "the ConfigMap cannot be read: %s; until that is fixed, its last values apply", unreadable)
 	case unreadable != "":
 		a.Unknown = unreadable
 		a.UnknownConfigMap = name.String()
-		a.fail(wholeConfigMap, "it cannot be read: %s; until then none of its keys applies", unreadable)
+		a.fail(wholeConfigMap, "the ConfigMap cannot be read: %s; until that is fixed, none of its keys applies", unreadable)
 	case wasReadBefore:
-		a.fail(wholeConfigMap, "it no longer exists, and its last values apply; to drop them, create it without data or remove %s",
+		a.fail(wholeConfigMap,
+			"the ConfigMap no longer exists, so its last values still apply; to drop them, create it without data or remove %s",
 			a.namingSetting)
 	case a.lastGood.servedWithoutConfigMap: // this host has already served traffic without ever seeing it
 		a.Problems = append(a.Problems, problem.New(a.object, "", problem.InvalidConfigMap, "it does not exist; this host has always served "+
@@ -203,7 +204,7 @@ func (a *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.Co
 		advice := "create it, or move its settings into headgate.yaml and remove " + a.namingSetting
 		a.Unknown = "it does not exist; " + advice
 		a.UnknownConfigMap = name.String()
-		a.fail(wholeConfigMap, "it does not exist, and a host that has never read it applies nothing; %s", advice)
+		a.fail(wholeConfigMap, "the ConfigMap does not exist, and a host that has never read it applies no changes to its proxy; %s", advice)
 	}
 }
 

@@ -62,7 +62,7 @@ const (
 )
 
 func accessKeys() []Key {
-	const snippetNote = "Translated like the snippets of an Ingress, never pasted."
+	const snippetNote = "Translated like the snippets of an Ingress, and never pasted into nginx.conf."
 	return slices.Concat(testedBy("TestConfigMapRestrictions",
 		mapKey("whitelist-source-range", "ingressDefaults.allowlistSourceRange", toNetworks).restricts(allowList),
 		mapKey("denylist-source-range", "ingressDefaults.denylistSourceRange", toNetworks).restricts(denyList),
@@ -103,12 +103,12 @@ func clientKeys() []Key {
 		mapKey("use-proxy-protocol", "listeners.proxyProtocol", toBool).
 			withNote("The PROXY header names the client even with use-forwarded-headers."),
 		mapKey("use-forwarded-headers", "useForwardedHeaders", toBool).
-			withNote("Scheme, host and port are believed only from proxy-real-ip-cidr, too."),
+			withNote("The forwarded scheme, host and port are also trusted only from proxy-real-ip-cidr."),
 		mapKey(proxyRealIPCIDR, "trustedProxies", toNetworks).restricts(allowList),
 		mapKey("enable-real-ip", "headers.realIP", toBool),
 		mapKey("forwarded-for-header", "headers.forwardedFor", verbatim),
 		mapKey("compute-full-forwarded-for", "headers.fullForwardedFor", toBool).
-			withNote("Only the list of a trusted proxy is continued, and only for pods."),
+			withNote("headgate appends only to a list from a trusted proxy, and only in requests to pods."),
 	), testedBy("TestConfigMapCompression",
 		mapKey("use-gzip", "gzip.enabled", toBool),
 		mapKey("gzip-level", "gzip.level", verbatim),
@@ -144,7 +144,7 @@ func headerKeys() []Key {
 		mapKey("hide-headers", "headers.hide", toList),
 		mapKey("global-allowed-response-headers", "allowedResponseHeaders", toList),
 		mapKey("proxy-add-original-uri-header", "headers.originalURI", toBool),
-		mapKey("generate-request-id", "headers.generateRequestID", toBool).withNote("The access log has an ID in any case."),
+		mapKey("generate-request-id", "headers.generateRequestID", toBool).withNote("The access log always has a request ID."),
 	), testedBy(directiveTest,
 		mapKey("ignore-invalid-headers", "headers.ignoreInvalid", toBool).withNote(lookalikeNote),
 		mapKey("server-tokens", "headers.serverTokens", toBool).
@@ -157,7 +157,7 @@ func tlsKeys() []Key {
 	return slices.Concat(testedBy("TestConfigMapTLS",
 		mapKey("ssl-protocols", "tls.protocols", toTLSProtocols),
 		mapKey("ssl-ciphers", "tls.ciphers", toCiphers),
-		mapKey("ssl-reject-handshake", "tls.rejectUnknownNames", toBool).withNote("The alert is another one."),
+		mapKey("ssl-reject-handshake", "tls.rejectUnknownNames", toBool).withNote("headgate sends a different TLS alert."),
 		mapKey("hsts-max-age", "hsts.maxAge", toDuration),
 		mapKey("hsts-include-subdomains", "hsts.includeSubdomains", toBool),
 		mapKey("hsts-preload", "hsts.preload", toBool),
@@ -254,24 +254,25 @@ func ignoredKeys() []Key {
 	for _, group := range []struct{ names, reason string }{
 		{
 			"access-log-path http-access-log-path stream-access-log-path access-log-params",
-			"the cluster may not choose files of the edge host; set accessLog.path in headgate.yaml",
+			"objects in the cluster are not allowed to choose files on the edge host; set accessLog.path in headgate.yaml",
 		},
 		{"error-log-path error-log-level debug-connections", "the proxy logs its errors to the journal of its unit, at level notice"},
 		{"enable-syslog syslog-host syslog-port", "logs stay on the edge host; have its syslog daemon forward the journal and accessLog.path"},
 		{"enable-access-log-for-default-backend", "requests that match no Ingress are always logged"},
 		{"enable-auth-access-log", "requests to authentication servers are never logged"},
-		{"allow-cross-namespace-resources", "Secrets never cross namespaces; list ConfigMaps that may in sharedConfigMaps in headgate.yaml"},
+		{"allow-cross-namespace-resources", "Secrets are never shared across namespaces; " +
+			"to share ConfigMaps, list them in sharedConfigMaps in headgate.yaml"},
 		{
 			"annotations-risk-level annotation-value-word-blocklist",
 			"annotations and paths are parsed and never pasted into nginx.conf; forbid unwanted ones with an admission policy",
 		},
 		{"bind-address bind-address-ipv4 bind-address-ipv6 disable-ipv6", "addresses belong to each edge host; set listeners in headgate.yaml"},
 		{"disable-ipv6-dns", "the daemon resolves names, not nginx"},
-		{"default-type", "the proxy serves no files, and leaves the Content-Type of pods alone"},
+		{"default-type", "the proxy serves no files, and does not change the Content-Type of responses"},
 		{"enable-aio-write enable-multi-accept reuse-port", "headgate chooses how workers accept connections and write files"},
-		{"enable-serial-reloads worker-shutdown-timeout", "headgate paces reloads and retires old workers itself"},
-		{"max-worker-open-files", "the limit follows from max-worker-connections"},
-		{"worker-cpu-affinity", "the cores belong to each edge host; set CPUAffinity in a drop-in of headgate-proxy.service"},
+		{"enable-serial-reloads worker-shutdown-timeout", "headgate decides by itself when to reload and when to stop old workers"},
+		{"max-worker-open-files", "the limit is derived from max-worker-connections"},
+		{"worker-cpu-affinity", "CPU affinity is set on each edge host; set CPUAffinity in a drop-in of headgate-proxy.service"},
 		{"lua-shared-dicts", "the memory for routes and certificates grows by itself (proxy.stateMemory)"},
 		{
 			"map-hash-bucket-size proxy-headers-hash-bucket-size proxy-headers-hash-max-size server-name-hash-bucket-size " +
@@ -282,7 +283,7 @@ func ignoredKeys() []Key {
 		{"http2-max-requests", "nginx has replaced it by keep-alive-requests"},
 		{"grpc-buffer-size-kb", "proxy-buffer-size also applies to gRPC"},
 		{"gzip-disable", "every client that asks for gzip gets it"},
-		{"forwarded-for-proxy-protocol-header", "the PROXY header alone names the client"},
+		{"forwarded-for-proxy-protocol-header", "headgate takes the client IP only from the PROXY header"},
 		{"forwarded-host-header", "trusted proxies name the host in X-Forwarded-Host"},
 		{"proxy-protocol-header-timeout", "client-header-timeout also covers the PROXY header"},
 		{"limit-conn-zone-variable", "limits always count by the client's address"},
@@ -291,17 +292,18 @@ func ignoredKeys() []Key {
 		{"enable-ocsp", "headgate does not staple OCSP responses"},
 		{"ssl-dh-param", "DHE ciphers are not offered; clients use ECDHE"},
 		{"ssl-early-data", "early data can be replayed, and is never accepted"},
-		{"ssl-session-ticket-key", "a fixed key undoes forward secrecy; each edge host makes its own, and shares it with its group"},
+		{"ssl-session-ticket-key", "a fixed key would break forward secrecy; each edge host creates its own key, and shares it with its group"},
 		{"proxy-ssl-location-only", "the proxy-ssl annotations always apply to the paths of their own Ingress only"},
 		{"main-snippet", "the cluster may not configure the processes of the edge host; see the keys under proxy in headgate.yaml"},
 		{"stream-snippet", "ports are opened by Services and by compat.ingressNginx.tcpServices and udpServices"},
-		{"log-format-stream disable-stream-access-log", "a TCP or UDP port is logged if its Service asks for it, in one fixed format"},
+		{"log-format-stream disable-stream-access-log", "a TCP or UDP port is logged only if its Service turns logging on, " +
+			"and the format is fixed"},
 		{
 			"proxy-stream-timeout proxy-stream-next-upstream proxy-stream-next-upstream-timeout proxy-stream-next-upstream-tries " +
 				"proxy-stream-responses",
-			"TCP and UDP are not forwarded by nginx; annotations of the Service turn retries on",
+			"nginx does not forward TCP and UDP; turn on retries with annotations on the Service",
 		},
-		{"opentelemetry-config", "the daemon exports spans, not a module of nginx; see the keys under tracing in headgate.yaml"},
+		{"opentelemetry-config", "spans are exported by the daemon, not by an nginx module; see the keys under tracing in headgate.yaml"},
 		{
 			"jaeger-baggage-header jaeger-collector-host jaeger-collector-port jaeger-debug-header jaeger-endpoint " +
 				"jaeger-propagation-format jaeger-sampler-host " +

@@ -88,7 +88,7 @@ func (a *applier) recordPortConfigMaps(last []*snapshot.ConfigMap) {
 		if why := a.snapshot.ConfigMap(key).Unreadable; why != "" { // the original is unreadable, so found is the last good version
 			a.Problems = append(a.Problems, problem.Problem{
 				Object: problem.ObjectOf("ConfigMap", &found.Meta), Reason: problem.InvalidConfigMap,
-				Message: "it cannot be read: " + why + "; until then its last ports are served",
+				Message: "the ConfigMap cannot be read: " + why + "; until that is fixed, its last ports are served",
 				Effect:  problem.LastGood,
 			})
 		}

@@ -79,7 +79,7 @@ func toNetworks(value string, _ map[string]string) ([]string, error) {
 	entries := splitWords(value)
 	if len(entries) == 0 {
 		return nil,
-			errors.New("the list has no entry; write networks such as 10.0.0.0/8, or remove the key; without a list, no client is kept out by it")
+			errors.New("the list is empty; write networks such as 10.0.0.0/8, or remove the key so that it blocks no client")
 	}
 	for i, entry := range entries {
 		prefix, err := netip.ParsePrefix(entry)
@@ -239,7 +239,8 @@ func readHeaderConfigMap(s *snapshot.Snapshot, name string) (string, error) {
 	case configMap == nil:
 		return "", fmt.Errorf("ConfigMap %s does not exist; create it", key)
 	case configMap.Forbidden:
-		return "", fmt.Errorf("ConfigMap %s may not be read; add it to sharedConfigMaps and run 'headgate bootstrap --config FILE'", key)
+		return "", fmt.Errorf(
+			"headgate is not allowed to read ConfigMap %s; add it to sharedConfigMaps and run 'headgate bootstrap --config FILE'", key)
 	case configMap.Unreadable != "" || configMap.TooLarge:
 		return "", fmt.Errorf("ConfigMap %s cannot be used: %s", key, cmp.Or(configMap.Unreadable, "it is too large"))
 	}

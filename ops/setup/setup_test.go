@@ -116,7 +116,7 @@ func TestInvalidAnswersAreRejected(t *testing.T) {
 	for wantError, answers := range map[string]Answers{
 		"no source of objects: give --kubeconfig":    {},
 		"other edge hosts and no VIP":                {Kubeconfig: "/k", KeyFile: "/g", Peers: []string{"10.0.0.12"}},
-		"vip.interface: no interface for":            {Kubeconfig: "/k", KeyFile: "/g", VIPs: []string{"192.0.2.10"}},
+		"vip.interface: no interface is set for":     {Kubeconfig: "/k", KeyFile: "/g", VIPs: []string{"192.0.2.10"}},
 		`vip.addresses[0]: "edge" is not an address`: {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"edge"}},
 		`gossip.group: "two words"`:                  {Kubeconfig: "/k", KeyFile: "/g", GroupName: "two words"},
 		`gossip.members[0]: "a b" is neither an addr`: {
