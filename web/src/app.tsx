@@ -89,7 +89,7 @@ function DaemonAway({ since }: { since: string | undefined }) {
       <strong>The daemon does not answer.</strong>{" "}
       {since && (
         <>
-          This page shows the state of <Moment time={since} />, and keeps trying.{" "}
+          This page shows the data from <Moment time={since} />, and keeps trying to reconnect.{" "}
         </>
       )}
       nginx and the VIPs do not need the daemon. Check your connection or SSH tunnel, then <code>systemctl status headgate</code>.
@@ -106,7 +106,7 @@ function SourceAway({ source }: Pick<OverviewOverview, "source">) {
         {name}{" "}
         {source.synced ? (
           <>
-            cannot be read since <Moment time={source.since} />
+            has been unreadable since <Moment time={source.since} />
           </>
         ) : (
           "has not been read since the daemon started"

@@ -135,7 +135,7 @@ function Report({ report: { pushes, reloads, problems, notes } }: { report: Diff
       ))}
       {!reloads?.length && (
         <Notice tone={problems.new?.length ? "idle" : "good"}>
-          {pushes?.length ? "It would be pushed without a reload." : "What is served would not change."}
+          {pushes?.length ? "The change would be applied without a reload." : "Nothing would change."}
         </Notice>
       )}
       {notes?.map((note) => (

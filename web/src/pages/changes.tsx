@@ -70,7 +70,7 @@ export function Change({ params }: View) {
   const { data: change, error } = useLive("GET /changes/{id}", { id: params.id });
   if (!change) return <Failure error={error} />;
   // The numbers begin again with each daemon.
-  if (params.time && params.time !== change.time) return <Failure error="That change was made before the daemon started." />;
+  if (params.time && params.time !== change.time) return <Failure error="That change is gone, because the daemon restarted." />;
   const partial = change.objects > (change.pushes?.filter((push) => push.details?.length).length ?? 0);
   return (
     <>
@@ -93,7 +93,7 @@ export function Change({ params }: View) {
       {change.objects > 0 && (
         <Card title={plural(change.objects, "object")}>
           <Diff changes={change.pushes} />
-          {partial && <footer class="soft">Only part of a large or old change is kept.</footer>}
+          {partial && <footer class="soft">Some details are missing, because this change is large or old.</footer>}
         </Card>
       )}
     </>

@@ -61,7 +61,7 @@ export function Gateways({ params }: View) {
       <Search params={params} hint="Gateway, address or hostname" />
       <Failure error={error} />
       <Card>
-        <PagedTable page={page} params={params} columns={gatewayColumns} id={(g) => g.name} empty="No Gateway has a class of headgate." />
+        <PagedTable page={page} params={params} columns={gatewayColumns} id={(g) => g.name} empty="No Gateway belongs to headgate." />
       </Card>
     </>
   );

@@ -108,7 +108,7 @@ export function Pods({ params }: View) {
       </Heading>
       {service.panic && <Notice tone="bad">So many pods are down or ejected that all of them get requests again.</Notice>}
       {service.queued > 0 && <Notice tone="warn">Waiting for a free pod: {plural(service.queued, "request")}.</Notice>}
-      {service.proxyError && <Notice tone="warn">Load and ejections are not known: {service.proxyError}</Notice>}
+      {service.proxyError && <Notice tone="warn">The load and ejections of the pods are not available: {service.proxyError}</Notice>}
       <Problems problems={service.problems} />
       <Search params={params} hint="Pod, address, node or state" />
       <Card title="Pods" aside={service.algorithm && <span class="soft">balanced by {service.algorithm}</span>}>

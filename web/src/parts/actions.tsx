@@ -44,7 +44,7 @@ export function Accept() {
       label="Accept"
       question="Confirm the mass deletion?"
       effect="The routes, endpoints and certificates that the source no longer lists stop being served at once. Accept only if they were removed on purpose."
-      run={async () => ((await call("POST /accept")).held ? "The loss is accepted." : "There was no loss to accept.")}
+      run={async () => ((await call("POST /accept")).held ? "The deletion is confirmed." : "There was no mass deletion to confirm.")}
     />
   );
 }
@@ -76,7 +76,7 @@ export function LogLevel({ host }: { host: string }) {
     <ConfirmButton
       label="Set log level"
       question={`Set the log level of the daemon on ${host}?`}
-      effect="It lasts until the next reload or restart."
+      effect="The new level lasts until the next reload or restart."
       choices={["debug", "info", "warn", "error"]}
       run={async (level) => `The log level is ${(await call("PUT /log-level", { body: { level } })).level}.`}
     />

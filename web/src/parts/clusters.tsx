@@ -86,7 +86,7 @@ export function Clusters() {
         ?.filter((host) => host.error)
         .map((host) => (
           <Notice tone="bad" key={host.name}>
-            {host.name} does not apply the same shares of the clusters: {host.error}
+            {host.name} does not use the same traffic shares for the clusters: {host.error}
           </Notice>
         ))}
       <Card title="Clusters" aside={shifted}>

@@ -5,12 +5,12 @@ const tones: Record<string, Tone> = { "+": "good", "-": "bad", "~": "warn" };
 
 const reloadReasons: Record<string, string> = {
   "first-start": "nginx was started, or its configuration was not known",
-  "lua-version": "this version of headgate has other Lua files",
+  "lua-version": "this version of headgate has different Lua files",
   listener: "an address to listen on changed",
   "new-profile": "a route needs settings that nginx.conf did not have",
-  "new-identity": "the TLS settings towards a Service port are new",
-  "host-tls": "the client authorities or ciphers of a hostname changed",
-  "log-phase": "nginx must see the end of each request",
+  "new-identity": "the TLS settings for connections to a Service port are new",
+  "host-tls": "the client CAs or ciphers of a hostname changed",
+  "log-phase": "a feature needs nginx's log phase, which runs after each request",
   "global-setting": "a setting of the whole proxy changed",
   resize: "the state needs more shared memory",
 };
