@@ -28,12 +28,12 @@ func (h *host) noteOverriddenChecks() {
 	}
 	for _, provider := range h.virtualHost.Get("jwtProviders").Items() {
 		if !h.usedChecks[provider.Path()] {
-			provider.Note("no route requires it")
+			provider.Note("no route requires this JWT provider, so it is left out")
 		}
 	}
 	for _, key := range []string{"authorization", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"} {
 		if field := h.virtualHost.Get(key); field.Exists() && !h.usedChecks[field.Path()] {
-			field.Note("every route overrides it")
+			field.Note("every route overrides this setting, so it is left out")
 		}
 	}
 }
@@ -143,7 +143,7 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 	jwt["jwksURL"] = remote.Get("uri").Text()
 	for _, key := range []string{"timeout", "cacheDuration", "dnsLookupFamily"} {
 		if field := remote.Get(key); field.Exists() {
-			field.Note("headgate fetches the keys in the background")
+			field.Note("this setting is left out; headgate fetches the keys in the background")
 		}
 	}
 	if validation := remote.Get("validation"); validation.Exists() {
@@ -235,7 +235,7 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 		failOpen.Differs("requests get 500 while the server does not answer")
 	}
 	if timeout := server.Get("responseTimeout"); timeout.Exists() {
-		timeout.Note("headgate waits 10 s for the server")
+		timeout.Note("this timeout is left out; headgate waits 10 s for the authorization server")
 	}
 	// Put the filter first, so that the server sees the request before any other filter changes it.
 	rule.Filters = slices.Insert(rule.Filters, 0, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: auth})

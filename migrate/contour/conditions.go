@@ -148,7 +148,8 @@ func replaceDuplicateRoutes(routes []*route) map[string]*route {
 		}
 		earlier.replaced = true
 		if !earlier.invalidInclude {
-			earlier.field.Note("%s of %s has the same conditions, and Contour serves that one", r.field.Path(), r.field.Object())
+			earlier.field.Note(
+				"this route is left out, because %s of %s has the same conditions, and Contour serves that one", r.field.Path(), r.field.Object())
 		}
 		winners[r.key()] = r
 	}

@@ -112,8 +112,8 @@ func conversionTable() []framework.Row {
 		{
 			From: "HTTPProxy, `includes`",
 			To:   "an HTTPRoute in each namespace, and [`delegate`](../applications/policies.md#delegate-paths-to-teams) on the Gateway",
-			Note: "A cycle, or an include that is missing, makes its paths fail closed. Orphans are listed. " +
-				"Header conditions of an include do not confine a team. A wildcard also matches names with further labels",
+			Note: "A cycle, or an include that is missing, makes its paths fail closed. Orphans are reported. " +
+				"Header conditions of an include do not confine a team. A wildcard also matches deeper subdomains",
 		},
 		{From: "`ingressClassName`", To: "a Gateway for each class"},
 		{
@@ -123,7 +123,7 @@ func conversionTable() []framework.Row {
 		},
 		{
 			From: "`header`, `queryParameter`", To: "matches",
-			Note: "`notpresent` and `treatMissingAsEmpty` close, unless another route has the opposite condition",
+			Note: "`notpresent` and `treatMissingAsEmpty` fail closed, unless another route has the opposite condition",
 		},
 		{
 			From: "`services`: `weight`, `mirror`, `protocol`, `validation`",
@@ -140,11 +140,11 @@ func conversionTable() []framework.Row {
 		},
 		{
 			From: "`healthCheckPolicy`, `loadBalancerPolicy`", To: "annotations of the Service, `sessionPersistence`",
-			Note: "`RequestHash` and `healthPort` are listed",
+			Note: "`RequestHash` and `healthPort` are only reported",
 		},
 		{
 			From: "`tls`, `permitInsecure`, TLSCertificateDelegation", To: "listeners, a redirect with 301, ReferenceGrants",
-			Note: "TLS versions of one host are listed",
+			Note: "TLS versions of one host are only reported",
 		},
 		{
 			From: "`clientValidation`", To: "`tls.frontend` of a Gateway",
@@ -157,13 +157,13 @@ func conversionTable() []framework.Row {
 			From: "`authorization`, `globalExtAuth`, ExtensionService", To: "`ExternalAuth` over gRPC or HTTP",
 			Note: "`context` fails closed. `failOpen` is not kept",
 		},
-		{From: "`rateLimitPolicy`", To: "`limits`", Note: "A local limit counts for each client. Global limits are listed"},
+		{From: "`rateLimitPolicy`", To: "`limits`", Note: "A local limit counts for each client. Global limits are only reported"},
 		{From: "`cookieRewritePolicies`, `internalRedirectPolicy`, `slowStartPolicy`", To: "listed"},
 		{From: "annotations of Ingresses", To: "redirects, `timeouts`, `retry`, certificates of other namespaces"},
 		{From: "annotations of Services", To: "`appProtocol`, `max-requests`, `max-requests-per-peer`"},
 		{
 			From: "`contour.yaml`, ContourConfiguration, ContourDeployment, `--root-namespaces`", To: "`headgate.yaml`, and filters of each rule",
-			Note: "All routes close if a Deployment names a configuration that the files lack",
+			Note: "All routes fail closed if a Deployment names a configuration that the files lack",
 		},
 	}
 }

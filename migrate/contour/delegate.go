@@ -55,8 +55,8 @@ func (c *converter) delegatePaths(hosts []*host) {
 		// step to the migration plan.
 		if g.Namespace != c.OwnNamespace() {
 			c.AddPlanStep("Give Gateway " + g.Namespace + "/" + g.Name +
-				" an address of its own: add a pool to headgate.yaml that assigns addresses to its namespace. " +
-				"On a shared address, an older Ingress of a team takes a whole host from a Gateway outside of " + c.OwnNamespace() + ".")
+				" an address of its own: add a pool to headgate.yaml that assigns addresses to its namespace. On a shared address, " +
+				"any team's older Ingress can take over a whole hostname, unless the Gateway is in the namespace " + c.OwnNamespace() + ".")
 		}
 	}
 }
@@ -72,7 +72,7 @@ func (h *host) delegatedPaths() map[string][]string {
 		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.valueConditions) > 0 {
 			directInclude := m.includeChain[len(m.includeChain)-1]
 			directInclude.Get("conditions").
-				Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)
+				Note("namespace %s is still limited to its path, but no longer to the header and query conditions of this include", m.proxy.Namespace)
 		}
 	}
 	paths := map[string][]string{}

@@ -137,7 +137,7 @@ func (h *host) collectSharedFields() {
 func (h *host) convert() {
 	h.collectSharedFields()
 	if strings.HasPrefix(h.name, "*") {
-		h.virtualHost.Get("fqdn").Note("the wildcard also matches names with further labels")
+		h.virtualHost.Get("fqdn").Note("in headgate, the wildcard also matches deeper subdomains, such as a.b.example.com")
 	}
 	tlsListener := h.convertTLSListener()
 	h.addMemberTree(&member{proxy: h.root}, nil)

@@ -131,7 +131,7 @@ func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 			h.Policy(idle, field.Object().Name+"-idle", framework.Map{"proxy": framework.Map{"idleTimeout": finiteTimeout(d)}}))
 	}
 	if idleConnection := field.Get("timeoutPolicy.idleConnection"); idleConnection.Exists() {
-		idleConnection.Note("upstreamKeepAlive.timeout sets that for all Services")
+		idleConnection.Note("this timeout is left out; upstreamKeepAlive.timeout in headgate.yaml sets it for all Services")
 	}
 	if policy := field.Get("retryPolicy"); policy.Exists() {
 		convertRetryPolicy(rule, policy)
@@ -160,7 +160,7 @@ func (h *host) noteAffinityCookie(routeField framework.Field) {
 	for _, policy := range routeField.Get("cookieRewritePolicies").Items() {
 		differsFromHeadgate := func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), headgateCookie[key]) }
 		if !slices.ContainsFunc(policy.Keys(), differsFromHeadgate) {
-			policy.Note("the session cookie of headgate has these attributes")
+			policy.Note("this policy is not needed, because headgate's session cookie already has these attributes")
 		}
 	}
 }
@@ -220,7 +220,7 @@ func setRetries(rule *framework.Rule, count, perTry framework.Field, codes []int
 		rule.Timeouts.BackendRequest = framework.Duration(d)
 	}
 	if attempts < 0 { // in Contour, -1 disables retries
-		count.Note("a request whose connection fails is still sent to another pod")
+		count.Note("retries are off, but headgate still tries another pod if a connection fails")
 		return
 	}
 	rule.SetRetry(count, attempts, codes)

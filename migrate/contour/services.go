@@ -79,7 +79,7 @@ func (c *converter) convertBackendProtocol(section framework.Field, backend gate
 			// VerifyBackend has added a BackendTLSPolicy, which turns TLS on. So the appProtocol only needs to select the HTTP version.
 			protocol = protocolWithoutTLS(protocol)
 		} else {
-			validation.Note("Contour ignores it for a Service without TLS")
+			validation.Note("this setting is left out, because Contour ignores it for a Service without TLS")
 		}
 	}
 	c.portsWithProtocol[portKey(namespace, backend)] = true

@@ -214,7 +214,7 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 	for _, key := range config.Keys() {
 		isAccessLogKey := strings.HasPrefix(key, "accesslog-") || key == "json-fields"
 		if slices.Contains(controllerOnlyKeys, key) || isAccessLogKey {
-			config.Key(key).Note("it changes no answer")
+			config.Key(key).Note("this setting does not affect responses, and is left out")
 		}
 	}
 }

@@ -78,9 +78,9 @@ func (r *Report) Page() *report.Page {
 	}
 	counts := fmt.Sprintf("%d closed, %d not served, %d different, %d alike", s.Closed, s.NotServed, s.Different, s.Alike)
 	if s.Others > 0 {
-		counts += fmt.Sprintf("; %d more of other controllers", s.Others)
+		counts += fmt.Sprintf("; %d more belong to other controllers", s.Others)
 	}
-	headline := fmt.Sprintf("%d of %d %s served whole", s.Alike, s.Total(), noun)
+	headline := fmt.Sprintf("%d of %d %s fully converted", s.Alike, s.Total(), noun)
 	return &report.Page{
 		From: strings.Join(r.Products, ", "), Installation: headline, Title: headline, Noun: "Routes", Counts: counts,
 		Summary: s, Findings: r.Findings, Routes: r.Routes, Settings: r.Settings, Plan: r.Plan, Rollback: r.Rollback,
@@ -122,9 +122,9 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 
 func (m *migration) initConfigFile() error {
 	m.configFile.SetIfValid("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
-	whyStatus := "only the new objects have the class of headgate, so no status of the old gateway is overwritten"
+	whyStatus := "only the new objects have headgate's class, so headgate overwrites no status of the old gateway"
 	if m.InPlace != nil {
-		whyStatus = "headgate writes no status for a class or a Gateway as long as it has shadow: true"
+		whyStatus = "headgate writes no status for a class or a Gateway that has shadow: true"
 	}
 	m.configFile.SetIfValid("status.enabled", whyStatus, "true")
 	return m.configFile.Override(m.Set)
@@ -174,7 +174,7 @@ func (m *migration) reportUnconvertedRoutes() {
 	}
 	if slices.ContainsFunc(m.OfOtherControllers, belongsToIngressNginx) {
 		m.addGeneralFinding(report.Alike,
-			"ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
+			"ingress-nginx", "headgate serves the Ingresses of ingress-nginx without conversion; run 'headgate migrate ingress-nginx' to check them")
 	}
 	m.reportHostConflicts()
 }

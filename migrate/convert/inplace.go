@@ -30,13 +30,14 @@ func (m *migration) writeAdoption() error {
 	}
 	m.reportUnusedAddresses()
 	m.configFile.SetIfValid("followOldGateway",
-		"fail closed after later edits of access rules; remove this before you uninstall the old gateway", "true")
+		"routes fail closed if the old gateway's access rules change later; remove this key before you uninstall the old gateway", "true")
 	m.sharePublishedAddresses()
 	m.configFile.IngressClasses = m.Adoption.Classes
 	m.configFile.Gateways = m.Adoption.Gateways
 	m.configFile.Policies = m.Adoption.Policies
 	err := errors.Join(
-		m.configFile.WriteList("ingressClasses", "the classes that are served in place; each Ingress in except is copied, or was not reachable"),
+		m.configFile.WriteList("ingressClasses",
+			"the classes that are served in place; the key except lists the Ingresses that are copied, or were not reachable"),
 		m.configFile.WriteList("gateways", "the Gateways that have addresses on the edge hosts"),
 		m.configFile.WriteList("policies", "the EdgePolicies for unchanged objects, and the objects of the old gateway that they replace"),
 	)
@@ -56,7 +57,7 @@ func (m *migration) sharePublishedAddresses() {
 		if slices.ContainsFunc(g.Addresses, m.configFile.Publishes) {
 			m.Adoption.Gateways[i].Exclusive = false
 			m.addGeneralFinding(report.Alike, "Gateway "+g.Name,
-				"its address is in publish.addresses, so it also serves Ingresses and other Gateways")
+				"the Gateway's address is in publish.addresses, so Ingresses and other Gateways are also served on that address")
 		}
 	}
 }
@@ -156,8 +157,8 @@ func (m *migration) planInPlace(applyCommand string) {
 		m.addStep("Apply the new objects. None of your own objects changes, and no client is affected.", applyCommand)
 	}
 	if m.TakeOver {
-		m.addStep("Stop the old controller from writing statuses, or the two will overwrite each other's addresses. Keep it serving. " +
-			"For Traefik, turn off providers.kubernetesIngress.publishedService in its chart.")
+		m.addStep("Stop the old controller from writing statuses, but keep it running. Otherwise the two controllers overwrite each other's " +
+			"addresses. For Traefik, turn off providers.kubernetesIngress.publishedService in its chart.")
 		m.addStep("Move the clients: install the new headgate.yaml on each edge host, and restart headgate. It now writes its address into "+
 			"the status of your objects, and external-dns follows. Without external-dns, change the DNS records yourself."+pinnedRecordsNote,
 			"install -m 644 headgate.yaml /etc/headgate/headgate.yaml", "systemctl restart headgate", "headgate status --wait")
@@ -180,7 +181,7 @@ func (m *migration) planInPlace(applyCommand string) {
 		"name, and the CRDs of the old gateway as long as a chart creates such objects.")
 	m.report.Rollback = []report.Step{
 		{Text: "Set shadow: true for each class and Gateway in headgate.yaml, and restart headgate. It keeps serving, but writes no status."},
-		{Text: "Let the old controller write statuses again, or give it its DNS records back. Your objects were never changed."},
+		{Text: "Let the old controller write statuses again, or point the DNS records back at it. Your objects were never changed."},
 	}
 }
 
@@ -188,8 +189,9 @@ func (m *migration) planInPlace(applyCommand string) {
 // Otherwise headgate would take the deletion for drift, and make the copies fail closed.
 func (m *migration) planDetaching() {
 	if m.configFile.FollowOldGateway {
-		m.addStep("Before you delete any object of the old gateway, detach the copies, or they fail closed: fix the problems that " +
-			"'headgate status' lists, remove followOldGateway from headgate.yaml, and run 'headgate reload' on each edge host.")
+		m.addStep("Detach the copies from their originals before you delete any object of the old gateway, or the copies fail closed. " +
+			"To do so, fix the problems that 'headgate status' lists, remove followOldGateway from headgate.yaml, " +
+			"and run 'headgate reload' on each edge host.")
 	}
 }
 

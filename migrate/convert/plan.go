@@ -13,8 +13,8 @@ import (
 	"headgate/migrate/report"
 )
 
-const pinnedRecordsNote = " Records from external-dns's target annotation, or from its hostname annotation on the old gateway's Service, " +
-	"do not follow: point them at headgate before that Service goes."
+const pinnedRecordsNote = " Some DNS records do not move automatically: those from external-dns's target annotation, " +
+	"and those from its hostname annotation on the old gateway's Service. Point them at headgate before you delete that Service."
 
 func (m *migration) addStep(text string, commands ...string) {
 	m.report.Plan = append(m.report.Plan, report.Step{Text: text, Lines: commands})
@@ -22,11 +22,12 @@ func (m *migration) addStep(text string, commands ...string) {
 
 func (m *migration) writePlan() {
 	if m.PoolReason != "" {
-		m.addGeneralFinding(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.PoolReason)
+		m.addGeneralFinding(report.Alike, "headgate.yaml",
+			"add the address pool %s, as shown in the comment at the end of the file; it is needed because %s", framework.Pool, m.PoolReason)
 	}
 	_, roleFlags := m.neededRoles()
 	m.addStep(m.gatewayCRDsInstruction()+
-		"Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/quick-start.md).",
+		"Install the EdgePolicy CRD and headgate's roles, and create a kubeconfig for the edge hosts (docs/start/quick-start.md).",
 		"headgate bootstrap --minimal "+roleFlags+" --out KUBECONFIG")
 	m.addStep("On each edge host, add your addresses to headgate.yaml, install it with the kubeconfig, and start headgate.",
 		"install -m 640 -g headgate KUBECONFIG /etc/headgate/kubeconfig", "install -m 644 headgate.yaml /etc/headgate/headgate.yaml",
@@ -52,9 +53,9 @@ func (m *migration) gatewayCRDsInstruction() string {
 	}
 	instruction := "Install the CRDs of Gateway API, if the cluster lacks them"
 	if fields := m.fieldsInRoutes("externalAuth", "sessionPersistence"); fields != nil {
-		instruction = "Install the experimental CRDs of Gateway API 1.7, for the standard ones lack " + strings.Join(fields, " and ")
+		instruction = "Install the experimental CRDs of Gateway API 1.7, because the standard ones lack " + strings.Join(fields, " and ")
 	} else if m.fieldsInRoutes("retry") != nil {
-		instruction = "Install the CRDs of Gateway API 1.7, for older standard ones lack retry"
+		instruction = "Install the CRDs of Gateway API 1.7, because older standard CRDs lack the field retry"
 	}
 	return instruction + " (docs/start/first-gateway.md). "
 }
@@ -65,15 +66,16 @@ func (m *migration) planWithConvertedRoutes(applyCommand string) {
 		text := "Move the clients. external-dns now reads the new routes, if its sources include their kinds, such as gateway-httproute. " +
 			"Delete the old routes so that their records move, or change the records yourself." + pinnedRecordsNote
 		if m.HasAddresses { // an original Gateway asks for a specific IP address
-			text += " The Gateways ask for the addresses of the old ones: give headgate those in a pool once the old gateway has let them go."
+			text += " The new Gateways request the addresses of the old ones. " +
+				"Add those addresses to a pool of headgate after the old gateway has released them."
 		}
 		m.planDetaching()
 		m.addStep(text, applyCommand, "headgate status --wait")
 	} else {
-		m.addStep("Apply the objects beside the old ones. No client is affected: they take no address of the old gateway, "+
-			"and external-dns passes over them.",
+		m.addStep("Apply the new objects beside the old ones. No client is affected, because the new objects use no address of the old "+
+			"gateway, and external-dns ignores them.",
 			applyCommand, "headgate status --wait")
-		m.addStep("Compare the answers of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
+		m.addStep("Compare the responses of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
 		m.addStep("Move the clients: run this command again with --take-over --force, and follow its plan.")
 		m.planDetaching()
 	}
@@ -118,8 +120,8 @@ func (m *migration) planSecrets() {
 		commands = slices.Insert(commands, 0, report.Kubectl("", "apply", "-f", "secrets.yaml"))
 	}
 	if len(commands) > 0 {
-		m.addStep("Create the Secrets that headgate needs in another form; the commands are for bash. They are copies, "+
-			"so repeat this when the originals change.", slices.Compact(commands)...)
+		m.addStep("Create copies of some Secrets in the format that headgate needs. "+
+			"Run these commands in bash, and repeat them whenever the original Secrets change.", slices.Compact(commands)...)
 	}
 }
 
@@ -170,7 +172,8 @@ func (m *migration) planServices() {
 		}
 	}
 	if len(commands) > 0 {
-		m.addStep("headgate reads balancing, health checks and protocols from the Services. Write these there, or into their manifests.",
+		m.addStep("headgate reads the settings for balancing, health checks and protocols from the Services. "+
+			"Set them with these commands, or add them to the manifests of the Services.",
 			commands...)
 	}
 }

@@ -108,7 +108,8 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 		}
 		if o := m.in.Secret(key); o != nil && !framework.IsReadable(o) {
 			m.addGeneralFinding(report.NotServed, o.String(),
-				"headgate reads only the types Opaque and kubernetes.io/tls, so its routes fail closed; create it again with one of these")
+				"headgate reads only Secrets of type Opaque or kubernetes.io/tls, so the routes that use this one fail closed; "+
+					"recreate the Secret with one of these types")
 		}
 	}
 
@@ -199,7 +200,8 @@ func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level,
 // input was read from the cluster. If it comes from files, the object is assumed to exist, and the report gets a general note about that.
 func (m *migration) checkReallyMissing(missing problem.Ref) bool {
 	if !m.in.IsFromCluster {
-		m.addGeneralFinding(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
+		m.addGeneralFinding(report.Alike, "the input",
+			"routes refer to Services, Secrets or ConfigMaps that are not in the input; this report assumes that they exist")
 		return false
 	}
 	isMissingSecret := func(s framework.Secret) bool { return missing == problem.Ref{Kind: "Secret", Key: s.Key} }

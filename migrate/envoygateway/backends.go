@@ -173,7 +173,7 @@ func (c conversion) reportProxyBackendTLS(r *framework.Route, rule *framework.Ru
 	for _, g := range r.Gateways {
 		for _, from := range g.From {
 			if f := from.Get("spec.backendTLS"); f.Exists() {
-				f.Note("it is left out; it concerns only endpoints with TLS")
+				f.Note("this setting is left out; it only affects endpoints with TLS")
 				if c.mayUseBackendTLS(rule) {
 					r.Source.Get("metadata.name").Differs("backendTLS of %s is not converted", f.Object())
 				}

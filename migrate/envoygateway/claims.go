@@ -59,7 +59,8 @@ func (c conversion) oidcMethod(section framework.Field) framework.Map {
 		"clientID": clientID, "clientSecret": c.secretKey(section.Key("clientSecret"), "client-secret"),
 	})
 	section.Key("redirectURL").
-		Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
+		Note("register https://HOST/.headgate/callback as the redirect URL at the provider; " +
+			"headgate redirects browsers with status 303, and its logout path is /.headgate/logout")
 	section.Key("logoutPath").MarkConverted()
 	for _, name := range []string{"passThroughAuthHeader", "disableTokenEncryption"} {
 		acceptIfValue(section.Key(name), false)
@@ -67,12 +68,12 @@ func (c conversion) oidcMethod(section framework.Field) framework.Map {
 	acceptIfValue(section.Key("refreshToken"), true)
 	for _, name := range []string{"cookieConfig", "csrfTokenTTL"} {
 		if cookies := section.Key(name); cookies.Exists() {
-			cookies.Note("headgate has cookies of its own")
+			cookies.Note("this setting is left out; headgate uses its own cookies")
 		}
 	}
 	for _, name := range []string{"authorizationEndpoint", "tokenEndpoint", "endSessionEndpoint"} {
 		if endpoint := section.Key("provider").Key(name); endpoint.Exists() {
-			endpoint.Note("headgate finds it by discovery at the issuer")
+			endpoint.Note("this endpoint is left out; headgate gets it from the issuer by OIDC discovery")
 		}
 	}
 	login := withoutEmpty(framework.Map{
@@ -179,7 +180,7 @@ func convertTokenSources(extractFrom framework.Field) (tokenSources []string) {
 		extractFrom.Key("params").Differs("a token in the query is not read, so such requests get 401")
 	}
 	if !extractFrom.Exists() { // By default, Envoy also looks in the query.
-		extractFrom.Note("a token in the query parameter access_token is not read")
+		extractFrom.Note("unlike Envoy, headgate does not read a token from the query parameter access_token")
 	} else if len(tokenSources) == 0 {
 		extractFrom.FailClosed("headgate reads tokens from headers and cookies; name one")
 	}

@@ -22,7 +22,7 @@ func (c conversion) convertClientTraffic(spec framework.Field, t framework.Targe
 	skipTuningFields(spec, "tcpKeepalive http2 tls.alpnProtocols connection.bufferLimit connection.maxAcceptPerSocketEvent "+
 		"timeout.tcp.tlsHandshakeTimeout timeout.tcp.connectionInspectionTimeout")
 	if f := spec.Key("http3"); f.Exists() {
-		f.Note("clients use HTTP/2; with OpenResty, listeners.http3 offers HTTP/3")
+		f.Note("HTTP/3 is not converted, so clients use HTTP/2; to offer HTTP/3, run OpenResty and set listeners.http3")
 	}
 	if f := spec.Get("tls.minVersion"); f.Text() == "1.3" {
 		c.RequestSetting(f, "tls.protocols", "TLSv1.3")
@@ -53,7 +53,7 @@ func acceptDefaultRequestSettings(spec framework.Field, g *framework.Gateway) {
 	acceptIfValue(spec.Get("headers.requestID"), "PreserveOrGenerate")
 	acceptIfValue(spec.Get("headers.preserveXRequestID"), true)
 	if f := spec.Get("path.disableMergeSlashes"); f.Peek() == true {
-		f.Note("the pod gets all slashes, but headgate merges them to choose the rule")
+		f.Note("headgate merges repeated slashes to choose the rule, but the pod still gets the path with all slashes")
 	}
 	for _, header := range spec.Get("headers.earlyRequestHeaders.set").Items() {
 		name, _ := header.Key("name").Peek().(string)
@@ -66,7 +66,8 @@ func acceptDefaultRequestSettings(spec framework.Field, g *framework.Gateway) {
 	verifiesClients := spec.Get("tls.clientValidation").Exists() || g.Spec.TLS != nil
 	f := spec.Get("headers.xForwardedClientCert")
 	if f.Exists() && !verifiesClients && f.Key("mode").Peek() != "AlwaysForwardOnly" {
-		f.Note("without client certificates, Envoy only removes this header; so does headgate, unless it comes from one of trustedProxies")
+		f.Note("this setting is not needed: without client certificates, Envoy only removes this header; " +
+			"headgate also removes it, unless the sender is in trustedProxies")
 	}
 }
 
@@ -166,8 +167,8 @@ func (c conversion) convertClientIPDetection(spec framework.Field) {
 		trustsOneHop := strings.HasSuffix(f.Path(), trustedHopsPath) && f.Peek() == 1.0
 		switch {
 		case trustsOneHop && choseAllPrivateNetworks:
-			f.Note("Envoy trusts any sender's X-Forwarded-For, and headgate that of private addresses, for all that it serves; " +
-				"write the networks of your proxy into trustedProxies")
+			f.Note("Envoy trusts X-Forwarded-For from any sender; headgate will trust it from all private addresses, for every route; " +
+				"limit trustedProxies to the networks of your proxy")
 			c.requestTrustedProxies(f, c.trustedProxyCIDRs)
 		case strings.HasSuffix(f.Path(), "Protocol"): // proxyProtocol or enableProxyProtocol
 			f.Differs("connections with a PROXY header fail; if all have one, set listeners.proxyProtocol and trustedProxies, " +
@@ -179,7 +180,7 @@ func (c conversion) convertClientIPDetection(spec framework.Field) {
 	}
 	if f := spec.Get(trustedCIDRsPath); f.Exists() {
 		networks := f.Texts()
-		f.Note("a proxy inside the cluster may reach headgate from the address of its node; then add the nodes to trustedProxies")
+		f.Note("a proxy inside the cluster may connect to headgate from the address of its node; if so, add the nodes to trustedProxies")
 		c.requestTrustedProxies(f, networks)
 	}
 }

@@ -43,24 +43,24 @@ func Product() framework.Product {
 			},
 			{
 				From: "EnvoyProxy `preserveRouteOrder`", To: "further matches that keep the order of a route's rules",
-				Note: "routes that share a host close if one has checks that the other lacks. `bootstrap` and unknown fields close",
+				Note: "routes that share a host fail closed if one has checks that the other lacks. `bootstrap` and unknown fields fail closed",
 			},
 			{From: "BackendTrafficPolicy `timeout`, `retry`, `compression`, `requestBuffer`", To: "`timeouts`, `retry`, `compress`, `proxy`"},
 			{
 				From: "BackendTrafficPolicy `loadBalancer`, `healthCheck.active`", To: "annotations of the Service, `sessionPersistence`",
-				Note: "hashes of addresses and headers are listed",
+				Note: "hashes of addresses and headers are only reported",
 			},
 			{
 				From: "BackendTrafficPolicy `rateLimit`", To: "`limits`",
-				Note: "each address counts for itself; other selectors are listed. A limit of 0 fails closed",
+				Note: "each address is counted separately; other selectors are only reported. A limit of 0 fails closed",
 			},
 			{From: "BackendTrafficPolicy `faultInjection`", To: "listed", Note: "an `abort` of all requests fails closed"},
-			{From: "BackendTrafficPolicy `responseOverride`", To: "`pages`", Note: "HTML and JSON; redirects and new statuses are listed"},
+			{From: "BackendTrafficPolicy `responseOverride`", To: "`pages`", Note: "HTML and JSON; redirects and new statuses are only reported"},
 			{From: "ClientTrafficPolicy `timeout`, `tls.minVersion`; `lateResponseHeaders`", To: "headgate.yaml; a filter"},
 			{
 				From: "ClientTrafficPolicy `trustedCIDRs`, `numTrustedHops: 1`", To: "`trustedProxies`",
-				Note: "one hop becomes the private networks. Rules on addresses close unless their Gateway has the `trustedCIDRs` " +
-					"that headgate.yaml gets",
+				Note: "one hop becomes the private networks. Rules on addresses fail closed unless their Gateway has the `trustedCIDRs` that " +
+					"headgate.yaml gets",
 			},
 			{
 				From: "ClientTrafficPolicy `disableMergeSlashes`, `requestID: PreserveOrGenerate`, `X-Real-IP` with the client's address, " +
@@ -83,9 +83,9 @@ func Product() framework.Product {
 			},
 			{
 				From: "SecurityPolicy `authorization`", To: "`clients`, `allow`",
-				Note: "rules on headers or paths, several scopes, and denials by more than addresses close",
+				Note: "rules on headers or paths, several scopes, and denials by anything but addresses fail closed",
 			},
-			{From: "HTTPRouteFilter `directResponse`", To: "`respond`", Note: "other filters close"},
+			{From: "HTTPRouteFilter `directResponse`", To: "`respond`", Note: "other filters fail closed"},
 			{From: "Backend with one endpoint", To: "a Service, a BackendTLSPolicy"},
 			{From: "EnvoyExtensionPolicy, EnvoyPatchPolicy", To: "closed", Note: "a patch that only tunes a compressor is left out"},
 		},
@@ -148,7 +148,7 @@ func convert(base *framework.Conversion) {
 	for _, kind := range []string{"BackendTrafficPolicy", "SecurityPolicy"} {
 		for _, o := range c.Objects(kind) {
 			if !c.appliedPolicies[o] && len(c.Targets(o)) > 0 {
-				o.Key("spec").Note("it is in force for no route of the input, because each has a nearer policy")
+				o.Key("spec").Note("this policy applies to no route of the input, because each route has a more specific policy")
 			}
 		}
 	}
@@ -334,7 +334,7 @@ func acceptIfValue(f framework.Field, values ...any) {
 func skipTuningFields(spec framework.Field, paths string) {
 	for path := range strings.FieldsSeq(paths) {
 		if f := spec.Get(path); f.Exists() {
-			f.Note("it tunes the connections of Envoy, and is left out")
+			f.Note("this setting only tunes Envoy's connections, and is left out")
 		}
 	}
 }

@@ -77,12 +77,12 @@ func skipDeploymentFields(spec framework.Field) {
 		if spec.Key(name).Exists() {
 			spec.Key(name).MarkConverted()
 			// Attach the note to the object's name, because it concerns the whole object.
-			spec.Object().Get("metadata.name").Note("what configures the pods, logs and telemetry of Envoy is left out")
+			spec.Object().Get("metadata.name").Note("the settings for Envoy's pods, logs and telemetry are left out")
 		}
 	}
 	spec.Key("preserveRouteOrder").AcceptBool() // marks it as converted; convertPreserveRouteOrder does the work
 	if f := spec.Key("mergeGateways"); f.Bool() {
-		f.Note("its Gateways share one address in Envoy Gateway, and each copy gets its own")
+		f.Note("these Gateways share one address in Envoy Gateway, but in headgate each gets its own address")
 	}
 	if f := spec.Key("filterOrder"); f.Exists() {
 		f.Differs("it is not converted")

@@ -71,7 +71,7 @@ func orderRules(r *framework.Route) {
 	}
 	r.Rules = slices.DeleteFunc(r.Rules, func(routeRule *framework.Rule) bool {
 		if len(matchesByRule[routeRule]) == 0 {
-			routeRule.From[0].Note("it is left out, because earlier rules get all its requests")
+			routeRule.From[0].Note("this rule is left out, because earlier rules match all of its requests")
 			return true
 		}
 		routeRule.Matches = matchesByRule[routeRule]

@@ -144,7 +144,7 @@ func (c conversion) apiKeyMethods(apiKeyAuth framework.Field) (methods []framewo
 		}
 	}
 	if slices.Contains(headers, "Authorization") {
-		apiKeyAuth.Key("extractFrom").Note("in Authorization, the key must follow the word Bearer")
+		apiKeyAuth.Key("extractFrom").Note("in the Authorization header, clients must send the key as 'Bearer KEY'")
 	}
 	if !apiKeyAuth.Key("sanitize").Bool() {
 		apiKeyAuth.Key("sanitize").Differs("the pod does not get the key")
@@ -226,14 +226,14 @@ func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, 
 	if timeout := extAuth.Key("timeout"); timeout.Duration() > authTimeout {
 		timeout.Differs("headgate waits %s for the server", authTimeout)
 	} else if timeout.Exists() {
-		timeout.Note("headgate waits %s for the server", authTimeout)
+		timeout.Note("headgate waits %s for the authorization server", authTimeout)
 	}
 	acceptIfValue(extAuth.Key("includeRouteMetadata"), false)
 	if extAuth.Key("failOpen").Bool() {
 		extAuth.Key("failOpen").Differs("requests fail while the server does not answer")
 	}
 	if status := extAuth.Key("statusOnError"); status.Exists() {
-		status.Note("headgate chooses the status with which it refuses requests while the server does not answer")
+		status.Note("this status is left out; while the authorization server does not respond, headgate rejects requests with its own status")
 	}
 	ref := server.Key("backendRef")
 	if refs := server.Key("backendRefs").Items(); len(refs) > 0 {

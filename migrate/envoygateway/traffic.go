@@ -65,7 +65,7 @@ func (c conversion) addTrafficEdgePolicies(specs policyStack, r *framework.Route
 	policySpec := framework.Map{}
 	for _, name := range []string{"compression", "compressor"} {
 		if f := specs.get(name); len(f.Items()) > 0 {
-			f.Note("answers are compressed with gzip")
+			f.Note("headgate compresses responses with gzip")
 			policySpec["compress"] = true
 		}
 	}
@@ -111,7 +111,7 @@ func acceptCompressorPatches(spec framework.Field) {
 		staysCompressor := !setsType || strings.HasSuffix(filterType, ".Compressor")
 		movesOrCopies := operation.Key("from").Exists()
 		if compressorPath.MatchString(path) && !movesOrCopies && staysCompressor {
-			patch.Note("it tunes a compressor of Envoy; answers are compressed with gzip")
+			patch.Note("this patch only tunes Envoy's compression, and is left out; headgate compresses responses with gzip")
 		}
 	}
 }
@@ -158,14 +158,14 @@ func convertRetry(f framework.Field, rule *framework.Rule) {
 	perRetryTimeout := f.Get("perRetry.timeout").Duration()
 	backoff := f.Get("perRetry.backOff.baseInterval").Duration()
 	if longest := f.Get("perRetry.backOff.maxInterval"); longest.Exists() {
-		longest.Note("the pause between attempts does not grow")
+		longest.Note("maxInterval is left out, because headgate does not increase the pause between retries")
 	}
 	if rule.Retry != nil || len(rule.BackendRefs) == 0 {
 		return
 	}
 	onlyFailedConnections := len(codes) == 0 && perRetryTimeout == 0
 	if retries == 0 || onlyFailedConnections { // avoid a needless retry setting, which would buffer all request bodies
-		f.Note("headgate retries failed connections by default, and no statuses")
+		f.Note("this setting is left out; by default, headgate retries failed connections, but not error statuses")
 		return
 	}
 	rule.SetRetry(f.Key("numRetries"), retries, codes)
@@ -211,7 +211,7 @@ func convertLoadBalancer(f framework.Field, r *framework.Route, rule *framework.
 	case method != "":
 		annotate(f, "load-balance", method)
 	case hash.Key("type").Text() == "Cookie" && r.IsHTTP():
-		hash.Note("headgate binds clients to pods by a cookie of its own")
+		hash.Note("headgate uses its own cookie to keep a client on the same pod")
 		rule.SessionPersistence = cmp.Or(rule.SessionPersistence, &gatewayv1.SessionPersistence{})
 	default:
 		f.Differs("the pods take turns; to keep a client on one pod, write sessionPersistence, or sessionAffinity in the Service")

@@ -19,21 +19,21 @@ func ReadKeepalived(name string, input io.Reader) (keepalived.Source, error) {
 		// Opening a named pipe would block, and reading a folder gives an unhelpful error.
 		info, err := os.Stat(name)
 		if err != nil {
-			return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
+			return keepalived.Source{}, fmt.Errorf("read the keepalived configuration: %w", err)
 		}
 		if !info.Mode().IsRegular() {
 			return keepalived.Source{}, fmt.Errorf("%s is not a file: give a keepalived.conf", name)
 		}
 		f, err := os.Open(name)
 		if err != nil {
-			return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
+			return keepalived.Source{}, fmt.Errorf("read the keepalived configuration: %w", err)
 		}
 		defer func() { _ = f.Close() }()
 		input = f
 	}
 	text, err := io.ReadAll(io.LimitReader(input, keepalived.MaxBytes+1))
 	if err != nil {
-		return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
+		return keepalived.Source{}, fmt.Errorf("read the keepalived configuration: %w", err)
 	}
 	return keepalived.Source{Name: name, Text: text}, nil
 }
@@ -41,7 +41,7 @@ func ReadKeepalived(name string, input io.Reader) (keepalived.Source, error) {
 // ReadKeepalivedIncludes reads the files that an include pattern matches, relative to the including file and sorted as by glob(3).
 func ReadKeepalivedIncludes(includingFile, pattern string) ([]keepalived.Source, error) {
 	if strings.ContainsAny(pattern, "{}") {
-		return nil, errors.New("braces in a file name are not expanded: write an include for each")
+		return nil, errors.New("braces in a file name are not expanded; write a separate include line for each file")
 	}
 	if !filepath.IsAbs(pattern) {
 		pattern = filepath.Join(filepath.Dir(includingFile), pattern)

@@ -160,7 +160,7 @@ func (c *Conversion) reviewInput(used map[*Object]bool) {
 		isStandardRoute := isOwned && o.Kind != "Gateway" && o.Kind != "ListenerSet"
 		switch {
 		case isCustomSetting && !used[o] && !o.Touched():
-			o.Note("no route uses it, so it is not converted")
+			o.Note("no route uses this object, so it is not converted")
 		case isCustom || used[o] || isOwned:
 			c.reportUnreadFields(o)
 		}
@@ -181,7 +181,7 @@ func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 		// object's route (used), or it has only notes, which then explain why it has no route.
 		hasOnlyNotes := len(o.findings) > 0 && v.Verdict == report.Alike
 		if !used[o] && !hasOnlyNotes {
-			v.AddFindings(report.Finding{Level: report.NotServed, Message: "no route is made from it"})
+			v.AddFindings(report.Finding{Level: report.NotServed, Message: "no route was generated from this object"})
 		}
 	}
 }

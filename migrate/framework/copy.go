@@ -140,7 +140,7 @@ func (c *Conversion) copyRoute(o *Object) {
 	}
 	for _, f := range missingParents {
 		if len(r.Parents) > 0 {
-			f.Note("the input lacks this Gateway, so the copy leaves it out")
+			f.Note("this Gateway is not in the input, so the copy of the route does not refer to it")
 			continue
 		}
 		f.Differs("the input lacks this Gateway and what restricts access to it; the route gets new listeners on the ports 80 and 443")

@@ -186,7 +186,8 @@ func (c *Conversion) forgetListeners() {
 	}
 }
 
-const defaultCertificateStepText = "Create the certificate for the hosts that name none. A listener has no self-signed one."
+const defaultCertificateStepText = "Create a default certificate for the hostnames that have none. " +
+	"A Gateway listener does not fall back to a self-signed certificate."
 
 // placeholderCertificate is the Secret that the plan asks for if the Gateway needs a default certificate, and the input has none.
 func (g *Gateway) placeholderCertificate() snapshot.Key {
@@ -232,7 +233,7 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 		listenerKey := fmt.Sprint(l.Port, l.Protocol, host)
 		g.certificateByListener[listenerKey] = cmp.Or(g.certificateByListener[listenerKey], l.Secret)
 		if g.certificateByListener[listenerKey] != l.Secret {
-			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s",
+			r.Source.Get("metadata.name").Note("Secret %s is not used, because the same listener already has the certificate %s from another route",
 				l.Secret, g.certificateByListener[listenerKey])
 		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, l.Secret))

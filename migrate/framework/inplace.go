@@ -102,7 +102,7 @@ func (c *Conversion) routesOf(source *Object) []*Route {
 }
 
 func reportCopied(o *Object, why string) {
-	o.Get("metadata.name").Note("it is copied, and not served in place, because %s; convert again after each change to it", why)
+	o.Get("metadata.name").Note("this object is copied instead of served in place, because %s; convert again after each change to it", why)
 }
 
 // By default, headgate serves everything on the same addresses, the "shared" addresses. But suppose that an internal Gateway and a public

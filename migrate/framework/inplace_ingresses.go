@@ -198,7 +198,7 @@ func (p *classPlan) spreadCopiesThroughHosts(copyReasons map[*Object]string) {
 		for _, o := range p.ingresses {
 			for _, host := range p.hostsOfIngress(o) {
 				if other := copyByHost[host]; other != nil && copyReasons[o] == "" {
-					copyReasons[o] = fmt.Sprintf("%s is copied and has the same host, which Ingresses and routes cannot share", other)
+					copyReasons[o] = fmt.Sprintf("%s is copied and has the same hostname, and an Ingress cannot share a hostname with a route", other)
 				}
 			}
 		}
@@ -255,10 +255,10 @@ func (p *classPlan) whyIngressNeedsCopy(o *Object) string {
 	// Normally the migration turns off the annotations of ingress-nginx, because the old gateway has ignored them. That is not possible if the
 	// edge hosts must also serve Ingresses that need them.
 	if p.inputHasIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
-		return "headgate would apply its annotations for ingress-nginx"
+		return "headgate would apply its ingress-nginx annotations, which the old gateway ignores"
 	}
 	if slices.ContainsFunc(p.gateway.checks, func(check gatewayCheck) bool { return slices.Contains(check.sourcesWithoutCheck, o) }) {
-		return "it is exempt from a gateway-wide check, which its class applies to every Ingress"
+		return "it is exempt from gateway-wide access control, which its class would apply to every Ingress"
 	}
 	// Policies attach to a whole Ingress, so all rules except HTTPS redirects must have the same ones.
 	var policySignatures []string

@@ -33,7 +33,8 @@ func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 	}
 	objects := []claim.Key{keyOf(r.Source)}
 	if c.originals().Fingerprints(objects) == "" { // The daemon does not read this kind of object.
-		r.Source.Get("metadata.name").Note("headgate does not read this object, so its copy will not notice if it changes or is deleted")
+		r.Source.Get("metadata.name").Note(
+			"headgate does not watch this object, so it will not notice if the object changes or is deleted; convert again after each change")
 	}
 	fields := slices.Clone(r.From)
 	if r.Installation != nil {

@@ -210,7 +210,7 @@ func (c *Conversion) withFingerprint(referrer *Object, toReplace claim.Replaced)
 	name := claim.Target{Object: toReplace.Object}.String()
 	fingerprint := c.mapper().Objects.Fingerprint(name)
 	if fingerprint == foreign.Unchecked {
-		referrer.Get("metadata.name").Note("headgate cannot read %s, so it will not notice if that changes", name)
+		referrer.Get("metadata.name").Note("headgate cannot read %s, so it will not notice changes to that object", name)
 	}
 	return config.Replaced{Object: name, Fingerprint: fingerprint}
 }

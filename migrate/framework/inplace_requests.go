@@ -66,7 +66,7 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 	result := comparison{notes: map[string]bool{}}
 	for _, ownPath := range pathsOf(ingress) {
 		if strings.ContainsAny(ownPath.path, `*+?()[]{}|^$\`) {
-			result.conflict = fmt.Sprintf("its path %s may be a pattern", ownPath.path)
+			result.conflict = fmt.Sprintf("its path %s may be a regular expression", ownPath.path)
 			return result
 		}
 		pathsOnHost := p.ingressPathsOnHost(ownPath.host)
@@ -119,11 +119,11 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, ol
 	servedInHeadgate := s.inHeadgate.ingress != nil
 	if servedInHeadgate {
 		if wasServedOverHTTP && s.redirected {
-			result.conflict = "it is served over HTTP, and headgate would redirect that to HTTPS, as for the other Ingresses"
+			result.conflict = "it is served over HTTP, but headgate would redirect it to HTTPS like the other Ingresses"
 			return
 		}
 		if !wasServedOverHTTP && !s.redirected {
-			result.conflict = "it is served only over HTTPS, and headgate would serve it over HTTP, too, as it does the other Ingresses"
+			result.conflict = "it is served only over HTTPS, but headgate would also serve it over HTTP like the other Ingresses"
 			return
 		}
 		result.noteSchemeDifferences(s, oldHTTPRule, oldHTTPSRule)
@@ -144,7 +144,7 @@ func (result *comparison) noteSchemeDifferences(s sample, oldHTTPRule, oldHTTPSR
 	case s.redirected:
 		result.notes["the redirect to HTTPS has the status 308; the key http.redirectCode changes that"] = true
 	case oldHTTPSRule.rule == nil:
-		result.notes["it is served over HTTPS, too"] = true
+		result.notes["headgate also serves this Ingress over HTTPS"] = true
 	}
 }
 
@@ -174,7 +174,7 @@ func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matche
 	}
 	switch {
 	case oldRule.matchedOnlyAsStringPrefix(s.path):
-		const note = "a prefix of an Ingress matches whole segments, so a request such as %s no longer reaches this path"
+		const note = "an Ingress prefix matches only whole path segments, so a request such as %s no longer matches this path"
 		result.notes[fmt.Sprintf(note, request)] = true
 	case servedInHeadgate && equalsPrefixWithoutSlash:
 		result.notes[fmt.Sprintf("%s now goes to the path %s", request, s.inHeadgate.path)] = true

@@ -159,7 +159,7 @@ func (c *Conversion) convertSourceRanges() {
 			"convert one installation at a time, or restrict the address in a firewall and remove the list from the input")
 		return
 	}
-	first.Note("it holds for all Gateways; other clients get 403")
+	first.Note("this allowlist applies to all Gateways; clients outside it get 403")
 	policy := c.PolicyIn(c.gateways[0].Namespace, first, c.product.Command+"-clients", Map{"clients": Map{"allow": networks}})
 	for _, g := range c.gateways {
 		g.Policies = append(g.Policies, policy)

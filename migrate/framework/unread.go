@@ -99,7 +99,7 @@ func reportForeignAnnotation(o *Object, name string) {
 	if otherProduct.ListsAnnotation(otherProduct.Annotations, name) || otherProduct.ListsAnnotation(otherProduct.SnippetAnnotations, name) {
 		f.FailClosed("it is for %s, may restrict access, and is not converted", otherProduct.Name)
 	} else {
-		f.Note("it is for %s, and is left out", otherProduct.Name)
+		f.Note("this annotation is for %s, and is left out", otherProduct.Name)
 	}
 }
 

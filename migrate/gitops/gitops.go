@@ -209,7 +209,7 @@ func (f *Files) readLooseFile(file string, collector *findingCollector) {
 	}
 	switch {
 	case !isOmitted:
-		collector.add(report.Alike, f.displayName(file), "the kustomization of its folder does not list it, so it is left out")
+		collector.add(report.Alike, f.displayName(file), "this file is left out, because the kustomization in its folder does not list it")
 	case f.hasApplicationSets:
 		collector.add(report.Different, f.displayName(file), "no Application deploys it, so it is left out; "+
 			"if an ApplicationSet does, name only its folder, or read the cluster")

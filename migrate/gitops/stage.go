@@ -277,7 +277,8 @@ func (s *stager) stageStandIns(staged *stagedFolder, url string) (names []string
 	origin := s.displayName(staged.kustomizationPath)
 	for _, manifest := range s.RemoteObjects(url) {
 		names = append(names, s.write(staged, s.stageObject(staged, staged.kustomizationPath, origin, framework.ToMap(manifest))))
-		s.notes.add(report.Alike, origin, "the usual content of its remote manifest is assumed; --kubeconfig reads the real objects")
+		s.notes.add(report.Alike, origin,
+			"the remote manifest is not downloaded, so its usual content is assumed; pass --kubeconfig to read the real objects")
 	}
 	return names
 }

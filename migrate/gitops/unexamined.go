@@ -67,7 +67,8 @@ func (f *Files) ReportUnexamined() {
 		"%d may define routes, but are hidden or need another tool; pass their manifests, or read the cluster with --kubeconfig",
 		slices.DeleteFunc(slices.Clone(f.SkippedFiles), func(name string) bool { return f.content[resolvePath(f.WorkDir, name)] != nil }))
 	f.addList(report.Alike, "encrypted files", "",
-		"SOPS has encrypted %d, so their Secrets and ConfigMaps count as absent; read the cluster with --kubeconfig to check them", encrypted)
+		"SOPS has encrypted %d of the files, so their Secrets and ConfigMaps are treated as missing; "+
+			"read the cluster with --kubeconfig to check them", encrypted)
 }
 
 func (f *Files) addList(level report.Level, subject, causeID, format string, items []string) {

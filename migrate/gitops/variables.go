@@ -216,7 +216,8 @@ func (f *Files) Restorer() *strings.Replacer {
 func (f *Files) reportVariablesAndRestore() *strings.Replacer {
 	if len(f.variablesInOutput) > 0 {
 		f.addFinding(report.Alike,
-			"variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",
+			"variables",
+			"the output keeps %s for Flux or envsubst, and was checked with placeholder values; to set a variable, pass --var NAME=VALUE",
 			strings.Join(sortedKeys(f.variablesInOutput), ", "))
 	}
 	for _, uncertain := range []struct {

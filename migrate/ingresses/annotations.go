@@ -52,7 +52,7 @@ func adviceFor(name string) string {
 	case "auth-url":
 		return "an ExternalAuth filter can replace it if the server supports Envoy's ext_authz"
 	case "auth-tls-secret":
-		return "spec.tls.frontend of a Gateway checks client certificates, but for all hosts of a port"
+		return "use spec.tls.frontend of the Gateway to check client certificates; it applies to all hostnames on a port"
 	case "auth-type", "auth-secret", "auth-secret-type", "auth-realm", "satisfy":
 		return "only basic authentication is converted, with an htpasswd file in the same namespace and without satisfy: any"
 	case "custom-headers":
@@ -64,9 +64,10 @@ func adviceFor(name string) string {
 	case "proxy-request-buffering":
 		return "a route streams request bodies, unless an EdgePolicy sets proxy.bufferRequests"
 	case "proxy-read-timeout", "proxy-send-timeout":
-		return "it bounds a pause, while timeouts.backendRequest of a rule bounds the whole response; choose a value for that"
+		return "this timeout limits each pause, but timeouts.backendRequest of a rule limits the whole response; " +
+			"choose a value for that field yourself"
 	case "proxy-next-upstream", "proxy-next-upstream-tries":
-		return "see retry of a rule"
+		return "set the field retry in the route's rule instead"
 	}
 	return "it is not converted; check whether an EdgePolicy can replace it"
 }
@@ -84,9 +85,9 @@ func whyRestricted(c *claim.Claim, p *claim.Path) string {
 	case c.FailClosedReason != "": // its access control is broken or not supported
 		return "it has access control that headgate cannot serve"
 	case len(c.Policies) > 0:
-		return "it names policies"
+		return "it refers to EdgePolicies"
 	case c.IPAllowList != nil:
-		return "it has a list of client addresses"
+		return "it has an IP allowlist"
 	case authenticates || c.IngressTLS.ClientCertificates != nil:
 		return "it needs authentication"
 	case !snippetOf(p).Optional(): // A snippet is not optional if it restricts access, reroutes requests, or sets request headers.

@@ -59,7 +59,7 @@ func (t *translation) convertBackend(p path) (ref gatewayv1.HTTPBackendRef, reas
 		return ref, fmt.Sprintf("the number of port %s is unknown; add Service %s to the input", port.Name, p.Backend.Service)
 	case p.usesProtocol(model.ProtocolFastCGI) || usesAutoHTTP:
 		// Gateway API has neither FastCGI nor AUTO_HTTP, which uses TLS to the backend only if the client has used TLS.
-		return ref, "Gateway API lacks its backend-protocol"
+		return ref, "Gateway API does not support its backend-protocol"
 	}
 	ref.BackendObjectReference = serviceReference(p.Backend.Service, port.Number)
 	return ref, ""
@@ -77,10 +77,12 @@ func (t *translation) addBackendTLSPolicy(p path) {
 	tls := cmp.Or(p.Settings.PeerTLS, &claim.PeerTLS{}) // the proxy-ssl-* annotations
 	serverName := cmp.Or(string(tls.Name), service+"."+namespace+".svc")
 	ca := cmp.Or(tls.Secret, service+"-ca") // the name of the ConfigMap with the CA, which the user has to create
-	addFinding(&t.Lost, p.ingress, "a BackendTLSPolicy always verifies; create ConfigMap %s with the ca.crt that has signed the name %s",
+	addFinding(&t.Lost, p.ingress, "a BackendTLSPolicy always verifies the pod's certificate; "+
+		"create ConfigMap %s with the ca.crt of the CA that signed the certificate for %s",
 		ca, serverName)
 	if tls.Secret != "" {
-		addFinding(&t.Lost, p.ingress, "proxy-ssl-secret: a client certificate goes into spec.tls.backend of the Gateway, for all its backends")
+		addFinding(&t.Lost, p.ingress,
+			"proxy-ssl-secret: set the client certificate in spec.tls.backend of the Gateway, where it applies to all backends")
 	}
 	spec := gatewayv1.BackendTLSPolicySpec{
 		TargetRefs: []gatewayv1.LocalPolicyTargetReferenceWithSectionName{{
@@ -101,7 +103,7 @@ func (t *translation) convertSessionAffinity(p path) *gatewayv1.SessionPersisten
 		return nil
 	}
 	addFinding(&t.Notes, p.ingress,
-		"sessionPersistence needs the experimental CRDs; sessions start anew, and each rule needs a cookie name of its own")
+		"sessionPersistence needs the experimental CRDs; existing sessions are lost, and each rule needs its own cookie name")
 	persistence := &gatewayv1.SessionPersistence{Type: new(gatewayv1.CookieBasedSessionPersistence)}
 	// Each rule needs its own cookie name, so the name can only be kept if the Ingress has a single path.
 	if len(p.ingress.Hosts) == 1 && len(p.ingress.Hosts[0].Paths) == 1 {

@@ -45,11 +45,11 @@ func (t *translation) convertCORS(p path) []gatewayv1.HTTPRouteFilter {
 	for _, origin := range origins {
 		isSupported := origin == "*" || strings.HasPrefix(origin, "http://") || strings.HasPrefix(origin, "https://")
 		if !isSupported {
-			addFinding(&t.Lost, p.ingress, "cors-allow-origin %s: Gateway API knows only http and https", origin)
+			addFinding(&t.Lost, p.ingress, "cors-allow-origin %s: Gateway API supports only http and https origins", origin)
 			continue
 		}
 		if strings.Contains(origin, "*.") {
-			addFinding(&t.Notes, p.ingress, "the wildcard in the origin %s now stands for any number of labels", origin)
+			addFinding(&t.Notes, p.ingress, "the wildcard in the origin %s now matches subdomains at any depth", origin)
 		}
 		f.AllowOrigins = append(f.AllowOrigins, gatewayv1.CORSOrigin(origin))
 	}
@@ -63,7 +63,7 @@ func (t *translation) convertRequestHeaders(p path) []gatewayv1.HTTPRouteFilter 
 		name := h[0]
 		value := h[1]
 		if strings.Contains(value, "$") {
-			addFinding(&t.Lost, p.ingress, "header %s: a filter cannot fill in variables", name)
+			addFinding(&t.Lost, p.ingress, "header %s: a Gateway API filter does not support variables", name)
 		} else {
 			f.Set = append(f.Set, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
 		}
@@ -85,7 +85,8 @@ func (t *translation) convertMirror(p path) []gatewayv1.HTTPRouteFilter {
 	// RequestMirror always sends the body and the original URI, over plain HTTP.
 	isWholeCopy := m.IncludesBody && m.Target == requestURI
 	if !sameNamespace || !isWholeCopy || m.URL.TLS {
-		addFinding(&t.Lost, p.ingress, "mirror-target: only whole copies over http to a Service of the same namespace are translated")
+		addFinding(&t.Lost, p.ingress,
+			"mirror-target is translated only if it mirrors whole requests over HTTP to a Service in the same namespace")
 		return nil
 	}
 	return []gatewayv1.HTTPRouteFilter{{

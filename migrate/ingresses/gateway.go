@@ -51,7 +51,7 @@ func (t *translation) convert(claims []*claim.Claim) {
 	}
 	t.listFindings(result)
 	t.Notes = append(t.Notes,
-		"to try the routes, give the Gateway an address of its own: on an address of the Ingresses, they go first until they are deleted")
+		"to test the routes, give the Gateway its own address; on a shared address, the Ingresses take precedence until you delete them")
 }
 
 func (t *translation) source(c *claim.Claim) *framework.Object {
@@ -108,7 +108,7 @@ func (t *translation) httpsListener(h *host, allHosts []*host) *framework.Listen
 	}
 	if h.secret.Name == "" { // The Ingress relies on headgate's default certificate.
 		h.secret = snapshot.Key{Namespace: t.Gateway.Namespace, Name: "default-certificate"}
-		addFinding(&t.Lost, h.tlsIngress, "a listener has no default certificate; create Secret %s", h.secret)
+		addFinding(&t.Lost, h.tlsIngress, "a Gateway listener has no default certificate; create Secret %s", h.secret)
 	}
 	t.Notes = append(t.Notes, "routes send no Strict-Transport-Security header; a ResponseHeaderModifier can set it")
 	return new(framework.HTTPS(h.secret.Namespace, h.secret.Name))

@@ -59,7 +59,7 @@ func (t *translation) plainRule(c *framework.Conversion, object *framework.Objec
 	}
 	match := t.convertMatch(p)
 	if unmatchable.MatchString(*match.Value) {
-		pathField.Note("it is left out, because no request matches it")
+		pathField.Note("this path is left out, because no request can match it")
 		return nil
 	}
 	rule := &framework.Rule{From: []framework.Field{pathField}}

@@ -93,7 +93,7 @@ func (t *translation) addPath(h *host, p path) {
 	}
 	h.leftOut = append(h.leftOut, p)
 	winner := h.paths[duplicateIndex].ingress
-	addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, winner.Key())
+	addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has the same path and takes precedence", string(h.name), p.Value, winner.Key())
 	// Manifest files rarely have creation times. If the times are equal, it is unknown which of the two Ingresses wins in the cluster. It may
 	// be the one whose path was left out, so fail closed if that path restricts access.
 	sameAge := p.ingress.Meta.Created.Equal(winner.Meta.Created)
@@ -144,12 +144,14 @@ func (t *translation) applyHostWideSettings(h *host) {
 		}
 		if h.name == model.AnyHost || h.name.Wildcard() {
 			addFinding(&t.Notes, p.ingress,
-				"the rules for host %q also get deeper names, and requests for other hosts that no rule of theirs matches", string(h.name))
+				"the rules for host %q now also match deeper subdomains, and requests for a more specific hostname that match none of its "+
+					"own rules", string(h.name))
 		}
 	}
 	for _, canaryPath := range h.canaries {
 		if !slices.ContainsFunc(h.paths, canaryPath.isCanaryOf) {
-			addFinding(&t.Lost, canaryPath.ingress, "canary %s%s has access control of its own, or no main path", string(h.name), canaryPath.Value)
+			addFinding(&t.Lost, canaryPath.ingress, "canary %s%s is not translated, because it has its own access control, "+
+				"or no main Ingress has this path", string(h.name), canaryPath.Value)
 		}
 	}
 }

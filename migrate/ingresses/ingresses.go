@@ -149,7 +149,7 @@ func (t *translation) readIngresses(s *snapshot.Snapshot) ([]*claim.Claim, error
 	classIsAmbiguous := t.Class == "" && len(classes) > 1
 	if classIsAmbiguous || len(chosen) == 0 {
 		all := strings.Join(slices.Sorted(maps.Keys(classes)), ",")
-		return nil, fmt.Errorf("the Ingresses have the classes %s; choose with --class those that belong on one Gateway", all)
+		return nil, fmt.Errorf("the Ingresses have the classes %s; use --class to choose the classes that should share one Gateway", all)
 	}
 	var claims []*claim.Claim
 	sorted := slices.SortedFunc(maps.Values(chosen), func(a, b *snapshot.Ingress) int { return a.Compare(b.Key) })

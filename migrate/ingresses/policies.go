@@ -193,7 +193,7 @@ func (t *translation) policies(c *claim.Claim) (all []*framework.Policy) {
 	}
 	if len(a.limitsSpec) > 0 {
 		all = append(all, t.conversion.Policy(from, c.Meta.Name+"-limits", a.limitsSpec))
-		addFinding(&t.Notes, c, "a request over the rate limit now gets status 429, and a burst may be no larger than the limit itself")
+		addFinding(&t.Notes, c, "a request over the rate limit now gets status 429, and a burst cannot exceed the limit")
 	}
 	if len(all) > 0 {
 		t.Notes = append(t.Notes, "EdgePolicies need their CRD; install it with: headgate crd | kubectl apply -f -")

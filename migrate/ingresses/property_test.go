@@ -236,7 +236,7 @@ func (c conversion) checkRequest(t *rapid.T, hostname, path string) {
 	isReported := names(lines, oldPath) || names(lines, newPath) || closedByAnother
 	if couldServe(c.after, oldPath, path) && couldServe(c.before, newPath, path) && oldPath.host == newPath.host && !losesChecks {
 		isReported = names(failures, oldPath) || names(failures, newPath) || slices.ContainsFunc(lines, func(line string) bool {
-			return strings.Contains(line, fmt.Sprintf("the paths of host %q are tried in another order", oldPath.host))
+			return strings.Contains(line, fmt.Sprintf("the paths of host %q are now tried in this order", oldPath.host))
 		})
 	}
 	if !isReported {

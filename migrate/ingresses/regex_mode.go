@@ -26,22 +26,22 @@ func (t *translation) applyRegexMode(h *host) {
 	}
 	oldest := slices.MinFunc(withRegexes, claim.CompareAge)
 	if len(h.paths) > 1 {
-		addFinding(&t.Notes, oldest, "the paths of host %q are tried in another order: not the longest text first, "+
-			"but exact paths, then regular expressions, and then the longest prefix", string(h.name))
+		addFinding(&t.Notes, oldest, "the paths of host %q are now tried in this order: "+
+			"exact paths, regular expressions, and then the longest prefix; before, the longest path came first", string(h.name))
 	}
 	for i, p := range h.paths {
 		switch {
 		case p.IsFallback() || !mayBeInRegexMode(p.ingress, withRegexes, oldest):
 		case !p.HasOnlyPlainCharacters() && !p.Regex:
-			addFinding(&t.Lost, p.ingress, "path %s is a regular expression only because %s turns them on for host %q; "+
-				"check its rule, or write use-regex on this Ingress too", p.Value, oldest.Key(), string(h.name))
+			addFinding(&t.Lost, p.ingress, "path %s is a regular expression only because %s turns on regular expressions for host %q; "+
+				"check the generated rule, or set use-regex on this Ingress too", p.Value, oldest.Key(), string(h.name))
 			if _, err := regexp.Compile(p.Value); err == nil {
 				h.paths[i].Path = new(*p.Path)
 				h.paths[i].Regex = true
 			}
 		case p.HasOnlyPlainCharacters() && (p.Exact || !p.Regex && p.Value != "/"):
-			addFinding(&t.Notes, p.ingress, "path %s no longer matches all that begins with that text in any case, "+
-				"as it did because %s turns on regular expressions", p.Value, oldest.Key())
+			addFinding(&t.Notes, p.ingress, "path %s is now case-sensitive, and no longer matches every path that begins with this text; "+
+				"it did so because %s turns on regular expressions", p.Value, oldest.Key())
 		}
 	}
 }

@@ -94,7 +94,7 @@ func (t *translation) ruleGroupsOf(h *host) []*ruleGroup {
 			if p.IsFallback() { // The other path has taken all its requests before, too.
 				continue
 			}
-			addFinding(&t.Lost, p.ingress, "path %s becomes the same match as %s of %s, so only one of them gets requests; remove the other",
+			addFinding(&t.Lost, p.ingress, "path %s becomes the same match as %s of %s, so only one of them gets requests; remove one of them",
 				p.Value, other.Value, other.ingress.Key())
 		}
 		pathByMatch[match] = p

@@ -88,12 +88,13 @@ func (t *translation) convertMatch(p path) *gatewayv1.HTTPPathMatch {
 	case parts != nil: // a regex that only stands for a prefix
 		prefix := parts[1]
 		value = trimTrailingSlashes(prefix)
-		addFinding(&t.Notes, p.ingress, "path %s becomes the prefix %s, which compares whole elements and is case-sensitive", p.Value, value)
+		addFinding(&t.Notes, p.ingress,
+			"path %s becomes the prefix %s, which matches only whole path segments and is case-sensitive", p.Value, value)
 	default:
 		kind = gatewayv1.PathMatchRegularExpression
 		// ingress-nginx ignores case, and anchors the regex only at the start.
 		value = "(?i)(?:" + p.Value + ").*"
-		addFinding(&t.Notes, p.ingress, "path %s stays a regular expression, which now goes before longer prefixes", p.Value)
+		addFinding(&t.Notes, p.ingress, "path %s stays a regular expression, which now takes precedence over longer prefixes", p.Value)
 	}
 	return &gatewayv1.HTTPPathMatch{Type: &kind, Value: &value}
 }
@@ -101,7 +102,7 @@ func (t *translation) convertMatch(p path) *gatewayv1.HTTPPathMatch {
 func (t *translation) addRedirect(p path, r redirect.Filter, rule *gatewayv1.HTTPRouteRule) (closedReason string) {
 	parts := redirectURL.FindStringSubmatch(string(r.To))
 	if parts == nil || !slices.Contains([]int{301, 302, 303, 307, 308}, r.Status) {
-		return "a RequestRedirect cannot have the status, query or variables of its redirect"
+		return "its redirect has a status, query or variable that a RequestRedirect filter does not support"
 	}
 	scheme, hostname, portText, targetPath := parts[1], parts[2], parts[3], parts[4]
 	port, _ := strconv.ParseUint(portText, 10, 16) // 0 if the URL has no port

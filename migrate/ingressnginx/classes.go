@@ -64,7 +64,7 @@ func (g *groupMigration) configureClasses() error {
 	}
 	g.mergeKeys()
 	if name := g.controller.flag("configmap"); name != "" {
-		g.setKey("compat.ingressNginx.configMap", "the settings that nginx has only once come from "+g.controller.String(), name)
+		g.setKey("compat.ingressNginx.configMap", "the settings that apply to all classes come from "+g.controller.String(), name)
 	}
 	// Move the findings to the group before applying --set, because an override can resolve a finding.
 	for _, part := range g.parts {
@@ -206,14 +206,14 @@ func (g *groupMigration) assignAddresses() error {
 		class.Addresses = part.movableAddresses()
 		if len(class.Addresses) > 0 {
 			g.addFinding(Alike, "class "+class.Name,
-				"it has the addresses of "+part.exposure.subject()+", so it gets requests only when those move; "+
-					"to run beside ingress-nginx on a free address first, "+advice)
+				"this class uses the addresses of "+part.exposure.subject()+", so it gets requests only after those addresses move to headgate; "+
+					"to test it on a free address first, "+advice)
 			continue
 		}
 		// A class without an address would be served together with the other classes. The placeholder comes from 198.51.100.0/24, which is
 		// reserved for documentation.
 		class.Addresses = []netip.Addr{netip.AddrFrom4([4]byte{198, 51, 100, byte(i + 1)})}
-		g.addFinding(NotServed, "class "+class.Name, "its address is not known, so headgate.yaml has a placeholder; "+advice)
+		g.addFinding(NotServed, "class "+class.Name, "the address of this class is unknown, so headgate.yaml has a placeholder; "+advice)
 	}
 	return nil
 }

@@ -81,14 +81,15 @@ func TestServicesOnTheAddressMoveWithIt(t *testing.T) {
 		expectInOrder(t, r, "Service default/by-key: it shares", "Service default/git: it shares", "!elsewhere",
 			"service git external-dns.kubernetes.io/target=192.0.2.50", "Take 192.0.2.50",
 			"patch service git", `"type":"ClusterIP"`, "patch service git", `"loadBalancerClass":"headgate.io/load-balancer"`,
-			"patch service udp", `!service udp --type merge -p '{"metadata"`, "patch service nginx", "The way back")
+			"patch service udp", `!service udp --type merge -p '{"metadata"`, "patch service nginx", "How to roll back")
 		pools := loadGeneratedConfig(t, r).LoadBalancer.Pools
 		if len(pools) != 1 || fmt.Sprint(pools[0].Addresses, pools[0].Namespaces, *pools[0].AutoAssign) != "[192.0.2.50] [default] false" {
 			t.Errorf("got the pools %+v", pools)
 		}
 	}
 	expectInOrder(t, migrateToVIP(t, site, "192.0.2.10"), "give --set vip.addresses=192.0.2.50",
-		"Give the clients of Service default/by-key, Service default/git a DNS name", "Hand the status", "!patch service", "!loadBalancer.pools")
+		"Check the clients of Service default/by-key, Service default/git. If they use a DNS name", "Let headgate write the status",
+		"!patch service", "!loadBalancer.pools")
 	withoutStatus := exposedController("nginx", oldIP, "--update-status=false") + loadBalancer("git", oldIP, "git")
 	expectInOrder(t, migrateToVIP(t, withoutStatus, "192.0.2.50"), "Set status.enabled to true", "Take 192.0.2.50")
 	unwatched := exposedController("nginx", oldIP, "--watch-namespace=shop") + loadBalancer("git", oldIP, "git")
@@ -104,7 +105,7 @@ func TestDNSRecordsAreKeptBeforeTheServiceChanges(t *testing.T) {
 		expectInOrder(t, r, "external-dns publishes edge.test.", "target 192.0.2.50:", "target edge.test:", "target tunnel.test:",
 			"trusted proxies", "headgate compare", "service nginx "+target+"=192.0.2.10", "ingress fixed "+target+"=203.0.113.1,192.0.2.10",
 			"!ingress alias", "behind 203.0.113.1, tunnel.test at 192.0.2.10", "ClusterIP", "Before you delete Service default/nginx",
-			"The way back", `"type":"LoadBalancer"`, "service nginx "+target+"-", "ingress fixed "+target+"=192.0.2.50,203.0.113.1")
+			"How to roll back", `"type":"LoadBalancer"`, "service nginx "+target+"-", "ingress fixed "+target+"=192.0.2.50,203.0.113.1")
 		expectInOrder(t, migrateToVIP(t, site, "192.0.2.50"), "service nginx "+target+"=192.0.2.50", "ClusterIP", "!ingress fixed")
 
 		var ids []string

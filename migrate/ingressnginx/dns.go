@@ -104,12 +104,12 @@ func (m *migration) reviewDNS() {
 
 // planDNSRecords must precede any change to the Services, because external-dns deletes the records of a Service without an address.
 func (m *migration) planDNSRecords() {
-	forward := Step{Text: "Set the target of the DNS names that do not follow the status of an Ingress, also in your repository. " +
-		"Wait until external-dns has published them."}
+	forward := Step{Text: "Some DNS names do not follow the status of an Ingress. " +
+		"Set their external-dns target with these commands, and also in your repository. Wait until external-dns has published them."}
 	if m.canTakeOverAddress() && !m.takesOverAddress() && len(m.sharers()) == 0 {
-		forward.Text += " If you will keep the old address, write that one."
+		forward.Text += " If you plan to keep the old address, use it as the target."
 	}
-	rollback := Step{Text: "Once ingress-nginx has its address, restore the targets of external-dns."}
+	rollback := Step{Text: "When ingress-nginx has its address again, restore the external-dns targets."}
 	for _, change := range m.targetChanges() {
 		forward.Lines = append(forward.Lines, change.source.setTargetCommand(change.targets))
 		rollback.Lines = append(rollback.Lines, change.source.setTargetCommand(change.source.targets))
@@ -180,6 +180,6 @@ func (m *migration) planKeepingDNSNames() {
 	}
 	if len(services) > 0 {
 		m.addStep(Step{Text: "Before you delete " + strings.Join(slices.Compact(services), ", ") +
-			", copy the annotations of external-dns to a Service that stays, or the DNS records are deleted too."}, Step{})
+			", copy the external-dns annotations to a Service that you keep. Otherwise the DNS records are deleted too."}, Step{})
 	}
 }

@@ -315,7 +315,8 @@ func (m *migration) reviewExposure() {
 			"a provider's load balancer has its address, and no VIP can take that over; move by DNS, or point a load balancer at the edge hosts")
 	case hasOnlyNodePorts:
 		m.addFinding(Alike, e.subject(),
-			"the edge hosts listen on its ports, not on its NodePorts; change the port in whatever forwards to the nodes")
+			"the edge hosts listen on this Service's ports, not on its NodePorts; "+
+				"change the target port in the router or load balancer that forwards to the nodes")
 	}
 	for _, s := range e.otherServices {
 		m.addFinding(Different, "Service "+keyOf(s).String(),

@@ -112,7 +112,7 @@ func (in *Input) addReleases(releases []framework.Release) {
 		}
 		source := release.Values.Object()
 		in.findings = append(in.findings, Finding{Level: Alike, Subject: source.String(),
-			Message: "the controller's flags, ConfigMaps and Services are derived from these values; --kubeconfig reads the real ones"})
+			Message: "the controller's flags, ConfigMaps and Services are derived from these Helm values; pass --kubeconfig to read the real ones"})
 		if source.UnreliableReason != "" && len(release.Unread) == 0 {
 			in.findings = append(in.findings, Finding{Level: Different, Subject: source.String(), Message: source.UnreliableReason})
 		}

@@ -42,26 +42,26 @@ func knownFlags() map[string]controllerFlag {
 	add(Alike, "enable-ssl-passthrough? ssl-passthrough-proxy-port", "TLS passthrough is always available")
 	add(Alike, "apiserver-host certificate-authority kubeconfig", "the edge hosts have a kubeconfig of their own")
 	add(Alike, "election-id election-ttl disable-leader-election?",
-		"the edge hosts elect the writer of the status by the Lease of status.leaseName")
-	add(Alike, "update-status-on-shutdown?", "headgate leaves the status alone when it stops, unless publish.clearOnStop is set")
-	add(Alike, "report-node-internal-ip-address?", "the status gets publish.addresses, never the addresses of nodes")
+		"the edge hosts use the Lease in status.leaseName to elect the host that writes the status")
+	add(Alike, "update-status-on-shutdown?", "headgate does not clear the status when it stops, unless publish.clearOnStop is set")
+	add(Alike, "report-node-internal-ip-address?", "headgate writes publish.addresses into the status, never the addresses of nodes")
 	add(Alike, "validating-webhook validating-webhook-certificate validating-webhook-key disable-full-test?",
-		"the webhook of ingress-nginx ends with it; 'headgate webhook --help' shows how to register that of headgate")
+		"the webhook of ingress-nginx stops with its controller; see 'headgate webhook --help' to register headgate's webhook")
 	add(Alike, "enable-annotation-validation? deep-inspect?",
 		"headgate always parses annotations and paths, and never pastes them into nginx.conf")
 	add(Alike, "enable-metrics?", "Prometheus must scrape the edge hosts instead; see the keys under metrics")
 	add(Alike, `metrics-per-host? metrics-per-undefined-host? report-status-classes? exclude-socket-metrics monitor-max-batch-size
 		time-buckets length-buckets size-buckets bucket-factor max-buckets`, "the labels and buckets of headgate's metrics are fixed")
 	add(Alike, "healthz-port healthz-host health-check-path health-check-timeout",
-		"there is no port for probes; a load balancer in front has to check the http or https port")
+		"headgate has no health check port; a load balancer in front of it must check the HTTP or HTTPS port")
 	add(Alike, "shutdown-grace-period post-shutdown-grace-period", "run 'headgate drain' before you stop an edge host")
 	add(Alike, "sync-period sync-rate-limit status-update-interval dynamic-configuration-retries",
 		"headgate applies each change at once, and retries until it is served")
 	add(Alike, "disable-sync-events?", "headgate writes Events only for problems")
 	add(Alike, "status-port stream-port default-server-port internal-logger-address profiling? profiler-port profiler-address version?",
-		"only the controller's own process needs this")
+		"only the ingress-nginx process needs this flag, so it is left out")
 	add(Alike, `v vmodule logtostderr? alsologtostderr? stderrthreshold log_dir log_file log_file_max_size log_backtrace_at
-		add_dir_header? skip_headers? skip_log_headers? one_output?`, "headgate logs as log.level and log.format say")
+		add_dir_header? skip_headers? skip_log_headers? one_output?`, "configure headgate's logging with log.level and log.format")
 	return flags
 }
 

@@ -46,9 +46,9 @@ func (m *migration) blockClientsIfPrivate() {
 		explanation := "all networks, because " + m.controller.String() + " is private"
 		m.setKey(key, explanation, "0.0.0.0/0", "::/0")
 		m.askForKey(key, NotServed, m.controller.String(),
-			fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate "+
-				"is on the edge, so %[2]s gives all HTTP clients 403; restrict the edge hosts in their firewall, also for TCP, UDP and TLS "+
-				"passthrough, and then give --set %[2]s=", installation.Scope.Classes[0], key))
+			fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, but headgate runs on the edge; "+
+				"to keep it private, %[2]s rejects all HTTP clients with 403; restrict access in the firewall of the edge hosts, including TCP, "+
+				"UDP and TLS passthrough, and then pass --set %[2]s=", installation.Scope.Classes[0], key))
 	case framework.Internal:
 		m.addFinding(Different, m.controller.String(), "its load balancer may be an internal one; give headgate an address that is as private")
 	case framework.Public:

@@ -34,7 +34,7 @@ func (r *Report) Page() *report.Page {
 	counts := fmt.Sprintf("%d %s: %d alike, %d different, %d not served",
 		summary.Total(), noun, summary.Alike, summary.Different, summary.NotServed)
 	if summary.Others > 0 {
-		counts += fmt.Sprintf("; %d more of other classes or namespaces", summary.Others)
+		counts += fmt.Sprintf("; %d more belong to other classes or namespaces", summary.Others)
 	}
 	installation := r.Controller.String()
 	if len(r.Controllers) > 0 {

@@ -58,7 +58,7 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 		if len(m.file.IngressClasses) > 0 {
 			addresses = "the addresses of the classes as their VIPs"
 		}
-		start.Text = "Write the edge hosts and " + addresses + " into headgate.yaml, or give them by --set. " + start.Text
+		start.Text = "Write the edge hosts and " + addresses + " into headgate.yaml, or pass them with --set. " + start.Text
 	}
 	// Several edge hosts need a shared key.
 	if lacksVIP || len(m.file.Gossip.Peers) > 0 {
@@ -80,8 +80,8 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 		Lines: []string{"systemctl disable --now headgate headgate-vip headgate-proxy headgate-stream"},
 	})
 	m.addStep(Step{Text: report.TrustEdgeHosts}, Step{})
-	m.addStep(Step{Text: "Ask both gateways the same, and go on when you accept every difference. " +
-		"Lower the TTL of the DNS names now if you will change them.",
+	m.addStep(Step{Text: "Compare the responses of both gateways, and continue only when every difference is acceptable. " +
+		"If you plan to change the DNS records, lower their TTL now.",
 		Lines: compareCommands}, Step{})
 }
 
@@ -158,8 +158,9 @@ func (m *migration) planClientCutover() {
 		m.planDNSChange()
 	default: // the user has not chosen, so describe both ways
 		m.planDNSChange()
-		m.planAddressTakeover("Only if you keep the address instead of changing DNS: add it to vip.addresses and " + m.addressSettingName() +
-			", and restart headgate-vip and headgate. ")
+		m.planAddressTakeover(
+			"Skip this step if you change DNS. To keep the old address instead, add it to vip.addresses and " + m.addressSettingName() +
+				", and restart headgate-vip and headgate. ")
 	}
 }
 
@@ -181,9 +182,9 @@ func (m *migration) addressSettingName() string {
 
 func (m *migration) statusSteps() (forward, rollback Step) {
 	const dnsNote = "With external-dns, this step moves the DNS names of the Ingresses that have no target annotation."
-	forward = Step{Text: "Hand the status of the Ingresses over. Give ingress-nginx --update-status=false, which restarts its pods. " +
-		"Then set status.enabled to true and " + m.addressSettingName() + " to what clients will use, and restart headgate on each edge host. " +
-		dnsNote}
+	forward = Step{Text: "Let headgate write the status of the Ingresses. " +
+		"Give ingress-nginx --update-status=false, which restarts its pods. Then set status.enabled to true, set " + m.addressSettingName() +
+		" to the addresses that clients will use, and restart headgate on each edge host. " + dnsNote}
 	rollback = Step{
 		Text: "Set status.enabled to false and restart headgate on each edge host. Then let ingress-nginx write the status again. " + dnsNote,
 	}
@@ -209,7 +210,7 @@ func (m *migration) workloadPatchCommand(patchType string, patch any) string {
 }
 
 func (m *migration) planRemoval() {
-	stop := Step{Text: "When ingress-nginx gets no more requests, also none from pods through its Service, stop it."}
+	stop := Step{Text: "Stop ingress-nginx when it gets no more requests, including requests from pods through its Service."}
 	start := Step{Text: "Start ingress-nginx, and wait until its pods are ready."}
 	if m.controller.kind == "Deployment" {
 		scale := func(replicas int32) string {
@@ -230,7 +231,7 @@ func (m *migration) planRemoval() {
 		report.Kubectl(m.controller.Namespace, "rollout", "status", strings.ToLower(m.controller.kind), m.controller.Name))
 	// While ingress-nginx is stopped, its admission webhook would reject every change of an Ingress, unless its failurePolicy is Ignore.
 	if ignorePatches := m.webhookPatches(admissionregistrationv1.Ignore); len(ignorePatches) > 0 {
-		stop.Text += " Disarm its webhook first, which would refuse every change of an Ingress."
+		stop.Text += " First set the failurePolicy of its webhook to Ignore, or every change of an Ingress will be rejected."
 		stop.Lines = slices.Concat(ignorePatches, stop.Lines)
 		start.Lines = append(start.Lines, m.webhookPatches(admissionregistrationv1.Fail)...)
 	}
@@ -238,8 +239,9 @@ func (m *migration) planRemoval() {
 	m.planKeepingDNSNames()
 	if kept := m.objectsToKeep(); len(kept) > 0 {
 		m.addStep(Step{
-			Text: "Delete ingress-nginx only when you no longer need the way back, and keep what headgate still reads: " + strings.Join(kept, ", ") +
-				". 'helm uninstall' and the deletion of its namespace take these along, so move them into manifests of your own first. " +
+			Text: "Delete ingress-nginx only when you no longer need to roll back. " +
+				"Keep these objects, which headgate still reads: " + strings.Join(kept, ", ") +
+				". 'helm uninstall' or deleting the namespace would delete them too, so move them into your own manifests first. " +
 				"Without the controller's ConfigMap a new edge host serves nothing, unless you have moved its settings into headgate.yaml " +
 				"(docs/migration/from-ingress-nginx.md).",
 		}, Step{})

@@ -72,7 +72,8 @@ func (m *migration) addIngressClassIfMissing() {
 	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{
 		ref.Key: &snapshot.IngressClass{Meta: snapshot.Meta{Key: ref.Key}, Controller: m.controller.flag("controller-class")},
 	})
-	m.addFinding(Alike, ref.String(), "it is not in the input; the report assumes that it exists and belongs to this controller")
+	m.addFinding(Alike, ref.String(),
+		"this IngressClass is not in the input; the report assumes that it exists and belongs to this controller")
 }
 
 func (m *migration) setClassNames() {
@@ -92,7 +93,7 @@ func (m *migration) setClassNames() {
 		// ingress-nginx controllers. Each of them may be migrated to a separate headgate installation, and those must not share a name.
 		if len(m.input.controllers) == 1 {
 			controllerNames = append(controllerNames, m.file.ControllerNames...)
-			origin += ", beside headgate's own name"
+			origin += ", in addition to headgate's own controller name"
 		}
 		m.setKey("ingressClass", "--ingress-class", m.controller.ingressClassFlag())
 		m.setKey("controllerNames", origin, controllerNames...)
@@ -125,9 +126,9 @@ func (m *migration) setNamespacesFromSelector() {
 		}
 	}
 	if len(names) == 0 {
-		m.setKey("namespaces", "the controller's own namespace, because "+selectorFlag+" matches none", m.controller.Namespace)
+		m.setKey("namespaces", "the controller's own namespace, because "+selectorFlag+" matches no namespace", m.controller.Namespace)
 		m.askForKey("namespaces", NotServed, selectorFlag,
-			"it matches no Namespace of the input; add the Namespaces to it, or give --set namespaces=NAME,NAME")
+			"the selector matches no Namespace in the input; add the Namespaces to the input, or pass --set namespaces=NAME,NAME")
 		return
 	}
 	m.setKey("namespaces", "the namespaces that "+selectorFlag+" matches now", names...)

@@ -49,7 +49,7 @@ func (m *migration) deriveKeys() {
 		}
 	}
 	m.setKey("compat.ingressNginx.sameEndpoints",
-		"session cookies and upstream-hash-by pick the pods that ingress-nginx picks, so both can serve side by side", "true")
+		"session cookies and upstream-hash-by choose the same pods as in ingress-nginx, so both gateways can run side by side", "true")
 	m.overrideConfigMap()
 	m.setSharedConfigMaps()
 	m.setListeners()
@@ -64,7 +64,7 @@ func (m *migration) setKey(key, origin string, values ...string) bool {
 	if !m.file.SetIfValid(key, origin, values...) {
 		reason := "its value is not valid for headgate"
 		if strings.Contains(strings.Join(values, ""), "$(") { // an unresolved variable of the container, such as $(POD_NAMESPACE)
-			reason = "its value has a variable that the manifest does not determine"
+			reason = "its value contains a variable that the manifest does not define"
 		}
 		m.askForKey(key, NotServed, origin, fmt.Sprintf("%s, so headgate.yaml lacks %s; give --set %[2]s=VALUE", reason, key))
 		return false
@@ -79,12 +79,13 @@ func (m *migration) overrideConfigMap() {
 	// forbids them. So if the ConfigMap says nothing, turn them off explicitly.
 	configMapSaysNothing := m.isConfigMapKnown() && m.configMapValue("allow-snippet-annotations") == ""
 	if configMapSaysNothing && m.controller.minorVersionAtLeast(snippetsOffSinceMinor) {
-		m.setKey("snippets", "ingress-nginx "+m.controller.version+" runs no snippets of Ingresses without allow-snippet-annotations",
+		m.setKey("snippets", "ingress-nginx "+m.controller.version+" ignores the snippets of Ingresses unless allow-snippet-annotations is set",
 			string(config.IgnoreSnippets))
 	}
 	if workers := m.configMapValue("worker-processes"); workers != "" && workers != "auto" {
 		const onePerCore = "0"
-		m.setKey("proxy.workerProcesses", "one worker per core; worker-processes of the ConfigMap was chosen for a pod", onePerCore)
+		m.setKey("proxy.workerProcesses",
+			"one worker per core; the ConfigMap's worker-processes is not used, because it was sized for a pod", onePerCore)
 	}
 }
 
@@ -114,7 +115,8 @@ func (m *migration) setSharedConfigMaps() {
 		}
 	}
 	if len(names) > 0 {
-		m.setKey("sharedConfigMaps", "named from other namespaces by "+strings.Join(sortedUnique(origins), ", "), sortedUnique(names)...)
+		m.setKey("sharedConfigMaps",
+			"ConfigMaps that are referenced from other namespaces by "+strings.Join(sortedUnique(origins), ", "), sortedUnique(names)...)
 	}
 }
 

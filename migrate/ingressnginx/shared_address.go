@@ -108,7 +108,7 @@ func (m *migration) takeoverAdvice() string {
 // planNamesOfSharers must precede the handover of the status, with which external-dns moves the names.
 func (m *migration) planNamesOfSharers() {
 	if sharers := m.sharersOfOtherWorkloads(); len(sharers) > 0 && !m.takesOverAddress() {
-		m.addStep(Step{Text: "Give the clients of " + describeServices(sharers...) +
-			" a DNS name that stays at the old address, if they use a name of ingress-nginx or of an Ingress."}, Step{})
+		m.addStep(Step{Text: "Check the clients of " + describeServices(sharers...) +
+			". If they use a DNS name of ingress-nginx or of an Ingress, give them another name that keeps pointing at the old address."}, Step{})
 	}
 }

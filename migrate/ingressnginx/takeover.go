@@ -35,10 +35,10 @@ func (m *migration) planAddressTakeover(preface string) {
 	addresses := strings.Join(m.exposure.addresses, ", ")
 	if hidden := m.sharersInValues(); len(hidden) > 0 {
 		preface += "First make sure that no Service of " + strings.Join(hidden, ", ") +
-			" keeps the address, or no site will respond. With --kubeconfig, this step moves those Services too. "
+			" keeps the address, or no site will respond. If you run migrate with --kubeconfig, this step moves those Services too. "
 	}
 	forward := Step{Text: preface + "Take " + addresses +
-		" from the Service. headgate answers for it as soon as nobody else does; open connections end."}
+		" from the Service. headgate takes the address as soon as no other machine answers for it. Open connections are lost."}
 	rollback := Step{Text: "If headgate has " + addresses +
 		": remove it from vip.addresses, restart headgate-vip on each edge host, and return it to the Service."}
 	release, restore := addressPatches(m.exposure.service)
@@ -56,8 +56,8 @@ func (m *migration) planAddressTakeover(preface string) {
 	}
 	forward.Lines = append(forward.Lines, release.command())
 	if len(sharers) > 0 {
-		forward.Text += " The same commands move " + describeServices(sharers...) + ", whose ports do not respond in between, " +
-			"so run them without a pause. With GitOps, suspend the sync until the repository has the same changes. " +
+		forward.Text += " The same commands move " + describeServices(sharers...) + ". Their ports do not respond until the last command, " +
+			"so run the commands without a pause. With GitOps, suspend the sync until the repository has the same changes. " +
 			"Then remove the address from the pools of the old load balancer."
 		rollback.Text += " The address must be in a pool of the old load balancer again."
 	}

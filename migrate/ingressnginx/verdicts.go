@@ -63,7 +63,7 @@ func (m *migration) findingsOfIngress(ing *snapshot.Ingress, problems map[Ref][]
 	findings := m.problemFindings(ing, problems)
 	// If headgate does not serve the Ingress, and no problem explains why, the Ingress is outside the classes or namespaces of headgate.yaml.
 	if len(findings) == 0 && !m.headgateServes(ing.Key) {
-		return []Finding{{Level: NotServed, Message: "headgate.yaml does not select its class or namespace"}}
+		return []Finding{{Level: NotServed, Message: "headgate.yaml does not select the class or namespace of this Ingress"}}
 	}
 	return findings
 }

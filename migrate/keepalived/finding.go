@@ -126,7 +126,7 @@ func (c *findingCollector) sorted() []Finding {
 	})
 	if c.dropped > 0 {
 		list = append(list, Finding{
-			Kind: LeftOut, Message: fmt.Sprintf("%d further findings are not shown: fix these, and import again", c.dropped),
+			Kind: LeftOut, Message: fmt.Sprintf("%d more findings are not shown; fix the ones above, and run the command again", c.dropped),
 		})
 	}
 	return list

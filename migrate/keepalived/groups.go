@@ -87,7 +87,7 @@ func (t *translator) buildGroups() []*group {
 			if g == nil {
 				if len(all) == maxGroups {
 					t.findings.add(LeftOut, inst.place,
-						"more than %d VIPs that move on their own: write addresses that move together into one of vip.groups", maxGroups)
+						"the file has more than %d independent VIPs; put addresses that can move together into one entry of vip.groups", maxGroups)
 					continue
 				}
 				g = &group{iface: k.iface}
@@ -106,11 +106,13 @@ func (t *translator) buildGroups() []*group {
 
 func (t *translator) canImport(importedAt map[netip.Addr]Place, a address, inst *instance) bool {
 	if first, found := importedAt[a.prefix.Addr()]; found {
-		t.findings.add(LeftOut, a.place, "%s: %s is already in line %d: it is imported once", inst, a.prefix.Addr(), first.Line)
+		t.findings.add(LeftOut, a.place,
+			"%s: address %s already appears in line %d, so it is imported only once", inst, a.prefix.Addr(), first.Line)
 		return false
 	}
 	if len(importedAt) == maxAddresses {
-		t.findings.add(LeftOut, a.place, "more than %d addresses: headgate shares no more", maxAddresses)
+		t.findings.add(LeftOut, a.place,
+			"the file has more than %d addresses, which is headgate's limit; the remaining ones are not imported", maxAddresses)
 		return false
 	}
 	return true
@@ -132,15 +134,16 @@ func (t *translator) syncGroupIndexes() map[*instance]int {
 				continue
 			}
 			if _, inOtherGroup := syncGroupByInstance[inst]; inOtherGroup {
-				t.findings.add(LeftOut, syncGroup.place, "vrrp_sync_group %s: %s is in another one already", displayName(syncGroup.name), inst)
+				t.findings.add(LeftOut, syncGroup.place,
+					"vrrp_sync_group %s: %s already belongs to another sync group", displayName(syncGroup.name), inst)
 				continue
 			}
 			syncGroupByInstance[inst] = n
 			ifaces[inst.iface] = true
 		}
 		if len(ifaces) > 1 {
-			t.findings.add(Differs, syncGroup.place, "vrrp_sync_group %s: a VIP of headgate is on one interface: "+
-				"those on each of its %d interfaces move together, and on their own when only their link fails",
+			t.findings.add(Differs, syncGroup.place, "vrrp_sync_group %s: headgate splits this group into one VIP for each of its %d interfaces; "+
+				"if only one link fails, only the addresses on that link move",
 				displayName(syncGroup.name), len(ifaces))
 		}
 	}
@@ -153,7 +156,8 @@ func (t *translator) reserveName(g *group, taken map[string]bool) string {
 	base := fmt.Sprintf("vrrp-%d", inst.vrid)
 	if inst.vrid == 0 {
 		base = "vrrp-" + sanitizeName(inst.name)
-		t.findings.add(Differs, inst.place, "%s: no virtual_router_id: the VIP is called %s; it must have the same name on all hosts", inst, base)
+		t.findings.add(Differs, inst.place,
+			"%s: virtual_router_id is missing, so the VIP is named %s; make sure that it has the same name on all hosts", inst, base)
 	}
 	for _, name := range g.candidateNames(base) {
 		if !taken[name] {
@@ -164,7 +168,7 @@ func (t *translator) reserveName(g *group, taken map[string]bool) string {
 	// The last resort is "vrrp-51-2", "vrrp-51-3" and so on. The number depends on the order in the file, which may differ between hosts.
 	for n := 2; ; n++ {
 		t.findings.add(Differs, inst.place,
-			"%s: several instances with the virtual_router_id %d: its VIP must have the same name on all hosts, look at that", inst, inst.vrid)
+			"%s: several instances have the virtual_router_id %d; check that each VIP gets the same name on all hosts", inst, inst.vrid)
 		if name := base + "-" + strconv.Itoa(n); !taken[name] {
 			taken[name] = true
 			return name
@@ -234,23 +238,26 @@ func (t *translator) reportDifferences(g *group) {
 	primary := g.primary()
 	for _, other := range g.instances {
 		if other.priority != primary.priority {
-			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so its priority becomes %d", other, primary, primary.priority)
+			t.findings.add(Differs, other.place,
+				"%s: this instance moves together with %s, so its priority becomes %d", other, primary, primary.priority)
 		}
 		if hasNoPreempt(other) != hasNoPreempt(primary) {
-			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so nopreempt is as there", other, primary)
+			t.findings.add(Differs, other.place,
+				"%s: this instance moves together with %s, so it gets the nopreempt setting of that instance", other, primary)
 		}
 	}
 	if g.iface != primary.iface {
 		t.findings.add(Differs, g.addresses[0].place,
-			"%s: addresses on %s are a VIP of their own: they move on their own when only that link fails", primary, displayName(g.iface))
+			"%s: the addresses on %s become a separate VIP; if only that link fails, only these addresses move", primary, displayName(g.iface))
 	}
 	if hasNoPreempt(primary) {
 		t.findings.add(Differs, primary.nopreemptPlace,
-			"nopreempt: the owner of a VIP decides whether it gives it back: write the same on all hosts")
+			"nopreempt: in headgate, the current owner of a VIP decides whether to give it back; use the same setting on all hosts")
 	}
 	if primary.preemptDelay != nil {
 		t.findings.add(Differs, primary.delayPlace,
-			"preempt_delay: the owner of a VIP waits that long for a better host to stay ready: write the same on all hosts")
+			"preempt_delay: in headgate, the current owner of a VIP applies this delay before it hands the VIP to a host with a higher priority; "+
+				"use the same value on all hosts")
 	}
 }
 
@@ -258,8 +265,8 @@ func (t *translator) reportDifferences(g *group) {
 func (t *translator) warnOfDefaultDelay(v *config.VIP, groups []*group) {
 	getsDefaultDelay := func(g *group) bool { return g.primary().preemptDelay == nil && !hasNoPreempt(g.primary()) }
 	if slices.ContainsFunc(groups, getsDefaultDelay) {
-		t.findings.add(Differs, Place{}, "a better host that comes back gets its VIPs when it was ready for %s (vip.preemptDelay); "+
-			"keepalived gives them back at once unless preempt_delay is written", time.Duration(v.PreemptDelay))
+		t.findings.add(Differs, Place{}, "a host with a higher priority gets its VIPs back after it has been ready for %s (vip.preemptDelay); "+
+			"without preempt_delay, keepalived returns them at once", time.Duration(v.PreemptDelay))
 	}
 }
 
@@ -326,7 +333,7 @@ func (t *translator) configureMembers(c *config.Config) {
 	hostsV6 := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is4)
 	if len(hostsV4) > 0 && len(hostsV6) > 0 {
 		t.findings.add(Differs, Place{},
-			"gossip.members names each host once: the file has addresses of IPv4 and IPv6, and those of one family are left out")
+			"the file has both IPv4 and IPv6 host addresses; gossip.members lists each host only once, so the addresses of one family are left out")
 	}
 	members := hostsV4
 	if len(hostsV6) > len(hostsV4) {
@@ -342,8 +349,8 @@ func (t *translator) configureMembers(c *config.Config) {
 		return
 	}
 	for _, p := range t.multicastInstances {
-		t.findings.add(LeftOut, p, "no unicast_peer: keepalived finds the other hosts by multicast, headgate needs their addresses: "+
-			"give --member for each host, or write gossip.members; a host without other members is alone")
+		t.findings.add(LeftOut, p, "unicast_peer is missing: keepalived finds the other hosts by multicast, "+
+			"but headgate needs their addresses; pass --member for each host, or list them in gossip.members; otherwise this host has no failover")
 	}
 }
 
@@ -356,7 +363,7 @@ func (t *translator) rejectIfVIP(c *config.Config, host netip.Addr) bool {
 	})
 	if found {
 		t.findings.add(LeftOut, Place{},
-			"unicast_peer or unicast_src_ip %s: it is a VIP: write an address that one host has all the time into gossip.members", host)
+			"unicast_peer or unicast_src_ip %s is a VIP; put the host's permanent address into gossip.members instead", host)
 	}
 	return found
 }

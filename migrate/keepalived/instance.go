@@ -70,11 +70,12 @@ func (t *translator) readInstance(s *statement) {
 	someAddressLacksDev := slices.ContainsFunc(inst.addresses, func(a address) bool { return a.dev == "" })
 	if inst.iface == "" && someAddressLacksDev {
 		inst.iface = t.defaultInterface
-		t.findings.add(Differs, inst.place, "%s: no interface: it becomes %s, keepalived's default; write vip.interface if it is another one",
+		t.findings.add(Differs, inst.place,
+			"%s: no interface is set, so keepalived's default %s is used; set vip.interface if you need another one",
 			inst, displayName(inst.iface))
 	}
 	if len(inst.addresses) == 0 {
-		t.findings.add(LeftOut, inst.place, "%s: no address that can be shared: it becomes no VIP", inst)
+		t.findings.add(LeftOut, inst.place, "%s: this instance has no address that headgate can use as a VIP", inst)
 	}
 	t.instances = append(t.instances, inst)
 }
@@ -85,7 +86,7 @@ func (t *translator) readInstanceStatement(inst *instance, s *statement) {
 		t.readState(inst, s)
 	case "interface":
 		if !interfaceNamePattern.MatchString(s.word(1)) {
-			t.findings.add(LeftOut, s.place, "%s: interface %s: no name of an interface: write vip.interface", inst, displayName(s.word(1)))
+			t.findings.add(LeftOut, s.place, "%s: interface %s is not a valid interface name; set vip.interface", inst, displayName(s.word(1)))
 			return
 		}
 		inst.iface = s.word(1)
@@ -125,17 +126,18 @@ func (t *translator) readState(inst *instance, s *statement) {
 	switch s.word(1) {
 	case "MASTER":
 		inst.isMaster = true
-		t.findings.add(Note, s.place, "state MASTER is left out: the ready host with the highest priority owns a VIP")
+		t.findings.add(Note, s.place, "state MASTER is left out: in headgate, the ready host with the highest priority owns the VIP")
 	case "BACKUP": // the default
 	default:
-		t.findings.add(Note, s.place, "%s: state %s is neither MASTER nor BACKUP, and left out", inst, displayName(s.word(1)))
+		t.findings.add(Note, s.place, "%s: state %s is left out, because it is neither MASTER nor BACKUP", inst, displayName(s.word(1)))
 	}
 }
 
 func (t *translator) readNumber(inst *instance, s *statement, lowest, highest int) int {
 	n, err := strconv.Atoi(s.word(1))
 	if err != nil || n < lowest || n > highest {
-		t.findings.add(LeftOut, s.place, "%s: %s %s: no whole number from %d to %d", inst, s.keyword(), displayName(s.word(1)), lowest, highest)
+		t.findings.add(LeftOut, s.place,
+			"%s: %s %s is not a whole number from %d to %d", inst, s.keyword(), displayName(s.word(1)), lowest, highest)
 		return 0
 	}
 	return n
@@ -145,9 +147,10 @@ func (t *translator) readPriority(inst *instance, s *statement) {
 	n := t.readNumber(inst, s, 1, ownerPriority)
 	switch n {
 	case 0: // invalid, which readNumber has reported
-		t.findings.add(Differs, s.place, "%s: its priority becomes %d", inst, defaultPriority)
+		t.findings.add(Differs, s.place, "%s: the priority is invalid, so the default %d is used", inst, defaultPriority)
 	case ownerPriority:
-		t.findings.add(Differs, s.place, "%s: priority %d becomes %d: no host owns an address for good; no other one may have as much",
+		t.findings.add(Differs, s.place,
+			"%s: priority %d becomes %d, because headgate has no permanent address owner; give all other hosts a lower priority",
 			inst, ownerPriority, maxPriority)
 		inst.priority = maxPriority
 	default:
@@ -159,7 +162,7 @@ func (t *translator) readPreemptDelay(inst *instance, s *statement) {
 	seconds, err := strconv.ParseFloat(s.word(1), 64)
 	inRange := seconds >= 0 && seconds <= maxPreemptDelay // false for NaN
 	if err != nil || !inRange {
-		t.findings.add(LeftOut, s.place, "%s: preempt_delay %s: no number of seconds from 0 to %d; it becomes vip.preemptDelay",
+		t.findings.add(LeftOut, s.place, "%s: preempt_delay %s is not a number of seconds from 0 to %d; vip.preemptDelay applies instead",
 			inst, displayName(s.word(1)), maxPreemptDelay)
 		return
 	}
@@ -175,12 +178,13 @@ func (t *translator) dropPreemptionForMaster(inst *instance) {
 	}
 	if hasNoPreempt(inst) {
 		t.findings.add(Differs, inst.nopreemptPlace,
-			"%s: nopreempt is left out: with state MASTER keepalived ignores it, too; write nopreempt: true on all hosts if you want it", inst)
+			"%s: nopreempt is left out, because keepalived also ignores it with state MASTER; if you want it, set nopreempt: "+
+				"true on all hosts", inst)
 		inst.nopreemptPlace = Place{}
 	}
 	if inst.preemptDelay != nil {
 		t.findings.add(Differs, inst.delayPlace,
-			"%s: preempt_delay is left out: with state MASTER keepalived ignores it, too; see vip.preemptDelay", inst)
+			"%s: preempt_delay is left out, because keepalived also ignores it with state MASTER; see vip.preemptDelay", inst)
 		inst.preemptDelay = nil
 	}
 }
@@ -202,7 +206,7 @@ func (t *translator) readUnicastPeers(inst *instance, s *statement) {
 			switch words[n] {
 			case "min_ttl", "max_ttl":
 				n++
-				t.findings.add(Note, inner.place, "min_ttl and max_ttl are left out: heartbeats are authenticated")
+				t.findings.add(Note, inner.place, "min_ttl and max_ttl are left out: headgate authenticates its heartbeats instead")
 			default:
 				t.addHost(inst, inner.place, words[n])
 			}
@@ -219,20 +223,20 @@ func (t *translator) addHost(inst *instance, at Place, text string) {
 	hostIP, err := netip.ParseAddr(addressText)
 	isPlainUnicast := hostIP.IsGlobalUnicast() && hostIP.Zone() == "" && !hostIP.Is4In6()
 	if err != nil || !isPlainUnicast {
-		t.findings.add(LeftOut, at, "%s: %s cannot be an address of a host (%s): write one that the others reach into gossip.members",
+		t.findings.add(LeftOut, at, "%s: %s is not a valid host address (%s); add an address that the other hosts can reach to gossip.members",
 			inst, displayName(text), explainInvalidHost(addressText))
 		return
 	}
 	if isRange {
 		t.findings.add(LeftOut, at,
-			"%s: %s: of a range only the first address counts, with keepalived, too: write the address of each further host into gossip.members",
+			"%s: %s is a range, and only its first address is used, as in keepalived; add the address of each other host to gossip.members",
 			inst, displayName(text))
 	}
 	if slices.Contains(t.hosts, hostIP) {
 		return
 	}
 	if len(t.hosts) >= maxHosts {
-		t.findings.add(LeftOut, at, "more than %d hosts: headgate is made for 2 to 16", maxHosts)
+		t.findings.add(LeftOut, at, "the file names more than %d hosts; headgate is designed for groups of 2 to 16", maxHosts)
 		return
 	}
 	t.hosts = append(t.hosts, hostIP)
@@ -246,11 +250,11 @@ func explainInvalidHost(text string) string {
 	case strings.Contains(text, "$"):
 		return "this parameter is not defined"
 	case addressWithPortErr == nil:
-		return "it has a port, and keepalived ignores it: leave the port out"
+		return "it has a port, so keepalived ignores it too"
 	case addressErr != nil && hostNamePattern.MatchString(text):
-		return "it is a name, and keepalived ignores it"
+		return "it is a hostname, so keepalived ignores it too"
 	}
-	return "a global unicast one is wanted"
+	return "it must be a global unicast address"
 }
 
 // The pattern requires a letter, so that it does not match a mistyped address.
@@ -273,7 +277,7 @@ func (t *translator) readAddressLine(inst *instance, s *statement) {
 			if interfaceNamePattern.MatchString(argument) {
 				dev = argument
 			} else {
-				t.findings.add(LeftOut, s.place, "%s: dev %s: no name of an interface: the address goes to that of the instance",
+				t.findings.add(LeftOut, s.place, "%s: dev %s is not a valid interface name, so the address uses the interface of the instance",
 					inst, displayName(argument))
 			}
 			n++
@@ -309,16 +313,18 @@ func (t *translator) reportAddressOption(at Place, o option, keyword, argument s
 func (t *translator) parseAddress(inst *instance, at Place, text string) (address, bool) {
 	switch a, err := netip.ParseAddr(text); {
 	case strings.Contains(text, "$"):
-		t.findings.add(LeftOut, at, "%s: %s: this parameter is not defined: write the address into vip.groups", inst, displayName(text))
+		t.findings.add(LeftOut, at,
+			"%s: %s uses a parameter that is not defined; add the address to vip.groups yourself", inst, displayName(text))
 		return address{}, false
 	case err == nil && a.Is6() && a.IsLinkLocalUnicast():
-		t.findings.add(LeftOut, at, "%s: %s: clients on other networks cannot reach a link-local address; VRRPv3 wants one, headgate does not",
+		t.findings.add(LeftOut, at,
+			"%s: %s is a link-local address, which clients on other networks cannot reach; unlike VRRPv3, headgate does not need one",
 			inst, displayName(text))
 		return address{}, false
 	}
 	p, err := config.ParseVIP(text)
 	if err != nil {
-		t.findings.add(LeftOut, at, "%s: %s is not an address that can be shared: write one such as 192.0.2.10 or 2001:db8::10 into vip.groups",
+		t.findings.add(LeftOut, at, "%s: %s is not a valid VIP address; add one such as 192.0.2.10 or 2001:db8::10 to vip.groups",
 			inst, displayName(text))
 		return address{}, false
 	}

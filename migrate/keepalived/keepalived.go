@@ -40,7 +40,7 @@ type Result struct {
 }
 
 // ErrNothing reports that no vrrp_instance became a VIP; Result.Findings say why.
-var ErrNothing = errors.New("no vrrp_instance with an address that headgate can share")
+var ErrNothing = errors.New("the file has no vrrp_instance with an address that headgate can use as a VIP")
 
 // Import translates a file. It returns a *SyntaxError if the file is not a valid keepalived.conf, and ErrNothing if it defines no
 // usable VIP.

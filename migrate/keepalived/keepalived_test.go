@@ -128,19 +128,19 @@ func checkConfigLoads(t *testing.T, result Result) {
 
 func TestSyntaxErrors(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
-		{"binary", "\x7fELF\x02\x00", "k.conf:1: it contains the byte 0x7f"},
-		{"zero byte", "global_defs {\n}\n\x00", "k.conf:3: it contains the byte 0x00"},
-		{"another encoding outside of a comment", "vrrp_instance K\xf6ln {\n}", "k.conf:1: bytes that are not UTF-8"},
+		{"binary", "\x7fELF\x02\x00", "k.conf:1: the file contains the byte 0x7f"},
+		{"zero byte", "global_defs {\n}\n\x00", "k.conf:3: the file contains the byte 0x00"},
+		{"another encoding outside of a comment", "vrrp_instance K\xf6ln {\n}", "k.conf:1: the line is not valid UTF-8"},
 		{"not closed", "vrrp_instance A {\n  virtual_ipaddress {\n  192.0.2.1\n}\n", "k.conf:1: the block of vrrp_instance is not closed"},
-		{"closed twice", "vrrp_instance A {\n}\n}\n", "k.conf:3: a } without its {"},
-		{"no keyword", "\n{\n}", "k.conf:2: a { without a keyword"},
-		{"two blocks", "a {\n} {\n}", "k.conf:2: a { without a keyword"},
-		{"quote", "a {\n auth_pass \"secret\n}", "k.conf:2: a double quote (\") without its partner"},
-		{"deep", strings.Repeat("a {\n", maxDepth+1), "k.conf:17: blocks are more than 16 deep"},
-		{"large", strings.Repeat("#", MaxBytes+1), "k.conf: larger than 1048576 bytes"},
-		{"parameter of itself", "$A=${A}${A}\nb ${A}", "k.conf:2: parameters ($) stand for more text than a configuration has"},
-		{"many parameters", manyParameters(maxParameters + 1), "more than 1000 parameters"},
-		{"doubling", doublingParameters(40), "parameters ($) stand for more text"},
+		{"closed twice", "vrrp_instance A {\n}\n}\n", "k.conf:3: this } has no matching {"},
+		{"no keyword", "\n{\n}", "k.conf:2: this { has no keyword"},
+		{"two blocks", "a {\n} {\n}", "k.conf:2: this { has no keyword"},
+		{"quote", "a {\n auth_pass \"secret\n}", "k.conf:2: a double quote (\") is not closed"},
+		{"deep", strings.Repeat("a {\n", maxDepth+1), "k.conf:17: blocks are nested more than 16 levels deep"},
+		{"large", strings.Repeat("#", MaxBytes+1), "k.conf: the file and its includes are larger than 1048576 bytes"},
+		{"parameter of itself", "$A=${A}${A}\nb ${A}", "k.conf:2: the parameters ($) expand to too much text"},
+		{"many parameters", manyParameters(maxParameters + 1), "the file defines more than 1000 parameters"},
+		{"doubling", doublingParameters(40), "the parameters ($) expand to too much text"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Import(Source{"k.conf", []byte(c.text)}, Options{})
@@ -193,7 +193,8 @@ func TestIncludesAreLimited(t *testing.T) {
 		return []Source{{"b.conf", []byte("include b.conf\n")}}, nil
 	}
 	_, err := Import(Source{"a.conf", []byte("include b.conf")}, Options{Include: includeItself})
-	if want := "b.conf: files include each other more than 8 deep: is there a circle?"; err == nil || err.Error() != want {
+	const want = "b.conf: includes are nested more than 8 levels deep; check whether a file includes itself"
+	if err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
 	includeTooManyFiles := func(string, string) ([]Source, error) {

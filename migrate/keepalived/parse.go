@@ -59,7 +59,7 @@ func parse(lines []line) ([]*statement, error) {
 			} else {
 				openBlocks = openBlocks[:len(openBlocks)-1]
 				if len(openBlocks) == 0 {
-					errorMessage = "a } without its {: remove it"
+					errorMessage = "this } has no matching {; remove it"
 				}
 			}
 			if errorMessage != "" {
@@ -70,7 +70,7 @@ func parse(lines []line) ([]*statement, error) {
 	}
 	if len(openBlocks) > 1 {
 		s := openBlocks[len(openBlocks)-1]
-		return nil, &SyntaxError{s.place, fmt.Sprintf("the block of %s is not closed: write its }", displayName(s.keyword()))}
+		return nil, &SyntaxError{s.place, fmt.Sprintf("the block of %s is not closed; add the missing }", displayName(s.keyword()))}
 	}
 	return root.block, nil
 }
@@ -79,10 +79,10 @@ func openBlock(openBlocks []*statement) (deeper []*statement, errorMessage strin
 	block := openBlocks[len(openBlocks)-1].block
 	lacksKeyword := len(block) == 0 || block[len(block)-1].hasBlock // A statement can have only one block.
 	if lacksKeyword {
-		return openBlocks, "a { without a keyword in front of it"
+		return openBlocks, "this { has no keyword before it"
 	}
 	if len(openBlocks) > maxDepth {
-		return openBlocks, fmt.Sprintf("blocks are more than %d deep: this is not a keepalived.conf", maxDepth)
+		return openBlocks, fmt.Sprintf("blocks are nested more than %d levels deep; check that this file is a keepalived.conf", maxDepth)
 	}
 	s := block[len(block)-1]
 	s.hasBlock = true
@@ -121,7 +121,7 @@ func splitWords(text string) (words []string, errorMessage string) {
 		if rest, quoted := strings.CutPrefix(text, `"`); quoted {
 			end := indexUnescaped(rest, `"`)
 			if end == len(rest) {
-				return nil, `a double quote (") without its partner: close it`
+				return nil, `a double quote (") is not closed; add the closing quote`
 			}
 			words = append(words, rest[:end])
 			text = rest[end+1:]

@@ -69,11 +69,13 @@ func (r *reader) readFile(s Source, depth int) error {
 	r.remaining.files--
 	switch {
 	case r.remaining.bytes < 0:
-		return &SyntaxError{wholeFile, fmt.Sprintf("larger than %d bytes, with all that is included: this is not a keepalived.conf", MaxBytes)}
+		return &SyntaxError{wholeFile, fmt.Sprintf("the file and its includes are larger than %d bytes; "+
+			"check that it is a keepalived.conf", MaxBytes)}
 	case r.remaining.files < 0:
 		return &SyntaxError{wholeFile, fmt.Sprintf("more than %d files are included", maxFiles)}
 	case depth > maxIncludeDepth:
-		return &SyntaxError{wholeFile, fmt.Sprintf("files include each other more than %d deep: is there a circle?", maxIncludeDepth)}
+		return &SyntaxError{wholeFile, fmt.Sprintf("includes are nested more than %d levels deep; "+
+			"check whether a file includes itself", maxIncludeDepth)}
 	}
 	r.params["_PWD"] = path.Dir(s.Name)
 	raw, err := stripComments(s)
@@ -88,14 +90,15 @@ func stripComments(s Source) ([]line, error) {
 	for i, b := range bytes.Split(s.Text, []byte("\n")) {
 		at := Place{File: s.Name, Line: i + 1}
 		if j := bytes.IndexFunc(b, isForbiddenControlCharacter); j >= 0 {
-			return nil, &SyntaxError{at, fmt.Sprintf("it contains the byte 0x%02x: this is not a text file, and not a keepalived.conf", b[j])}
+			return nil, &SyntaxError{at, fmt.Sprintf("the file contains the byte 0x%02x, so it is not a text file; "+
+				"check that it is a keepalived.conf", b[j])}
 		}
 		text, errorMessage := cutComment(strings.Trim(string(b), " \t\r"))
 		if errorMessage != "" {
 			return nil, &SyntaxError{at, errorMessage}
 		}
 		if !utf8.ValidString(text) {
-			return nil, &SyntaxError{at, "bytes that are not UTF-8, outside of a comment: write the file in UTF-8"}
+			return nil, &SyntaxError{at, "the line is not valid UTF-8; save the file as UTF-8"}
 		}
 		lines = append(lines, line{at, text})
 	}
@@ -139,7 +142,7 @@ func cutComment(text string) (content, errorMessage string) {
 		}
 	}
 	if quoted {
-		return "", `a double quote (") without its partner: close it`
+		return "", `a double quote (") is not closed; add the closing quote`
 	}
 	return b.String(), ""
 }
@@ -212,7 +215,8 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 		applies, text := r.evalCondition(l)
 		if !applies {
 			r.findings.add(Note, l.place,
-				"lines of other configuration ids (@) are left out: this host is %s; give --config-id if it is another one", displayName(r.id))
+				"lines for other configuration IDs (@) are left out; the ID of this host is assumed to be %s; "+
+					"pass --config-id to use another one", displayName(r.id))
 			continue
 		}
 		if text == "" {
@@ -220,7 +224,7 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 		}
 		if parts := definitionPattern.FindStringSubmatch(text); parts != nil {
 			if len(r.params) == maxParameters {
-				return &SyntaxError{l.place, fmt.Sprintf("more than %d parameters", maxParameters)}
+				return &SyntaxError{l.place, fmt.Sprintf("the file defines more than %d parameters", maxParameters)}
 			}
 			name, value := parts[1], parts[2]
 			r.params[name] = strings.TrimLeft(value, "\n") // A multi-line value may start on the line after the "=".
@@ -234,7 +238,7 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 			continue
 		}
 		if strings.HasPrefix(text, "~") {
-			r.findings.add(LeftOut, l.place, "~SEQ and ~LST are not expanded: write the lines out that they stand for")
+			r.findings.add(LeftOut, l.place, "~SEQ and ~LST are not expanded; replace them with the lines that they generate")
 			continue
 		}
 		expanded, err := r.expandFirstParameter(l.place, text)
@@ -244,7 +248,7 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 		if expanded == nil {
 			r.lines = append(r.lines, line{l.place, text})
 			if len(r.lines) > maxLines {
-				return &SyntaxError{l.place, fmt.Sprintf("more than %d lines, once parameters are replaced", maxLines)}
+				return &SyntaxError{l.place, fmt.Sprintf("the file has more than %d lines after its parameters are expanded", maxLines)}
 			}
 			continue
 		}
@@ -274,7 +278,7 @@ func (r *reader) expandFirstParameter(at Place, text string) ([]line, error) {
 		substituted := text[:start] + value + text[end:]
 		r.remaining.expanded -= len(substituted) + extraBytesPerSubstitution
 		if r.remaining.expanded < 0 {
-			return nil, &SyntaxError{at, "parameters ($) stand for more text than a configuration has: is one defined by itself?"}
+			return nil, &SyntaxError{at, "the parameters ($) expand to too much text; check whether a parameter refers to itself"}
 		}
 		lines := []line{}
 		for part := range strings.SplitSeq(substituted, "\n") {
@@ -288,7 +292,7 @@ func (r *reader) expandFirstParameter(at Place, text string) ([]line, error) {
 func (r *reader) readInclude(at Place, pattern string, depth int) error {
 	pattern = strings.Trim(pattern, `"`)
 	if r.include == nil {
-		r.findings.add(LeftOut, at, "include %s: not read; give --include to follow it", displayName(pattern))
+		r.findings.add(LeftOut, at, "include %s was not read; pass --include to read it", displayName(pattern))
 		return nil
 	}
 	files, err := r.include(at.File, pattern)

@@ -6,9 +6,9 @@ import (
 )
 
 var (
-	errQuote     = errors.New("a quote without its partner")
-	errEscape    = errors.New("a backslash at the end")
-	errNoProgram = errors.New("no program")
+	errQuote     = errors.New("a quote is not closed")
+	errEscape    = errors.New("the command ends with a backslash")
+	errNoProgram = errors.New("the command names no program")
 )
 
 type command struct {

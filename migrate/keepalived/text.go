@@ -14,12 +14,12 @@ func renderYAML(c config.Config, origins []string) []byte {
 	defaults := config.Default()
 	b.WriteString("# Imported from keepalived by 'headgate migrate keepalived': the sections gossip and vip of headgate.yaml.\n\ngossip:\n")
 	if len(c.Gossip.Peers) == 0 {
-		b.WriteString("  # Write the addresses of the hosts, this one among them: without them it is alone.\n")
+		b.WriteString("  # List the addresses of all hosts, including this one. Otherwise this host has no failover.\n")
 	} else {
-		b.WriteString("  # The hosts, this one among them, so that the list is the same everywhere.\n")
+		b.WriteString("  # All hosts, including this one, so that the list is the same on every host.\n")
 	}
 	fmt.Fprintf(&b, "  members: %s\n", config.QuoteList(c.Gossip.Peers))
-	fmt.Fprintf(&b, "  # In place of auth_pass: 'headgate gossip genkey --out %s', the same file on all hosts.\n  keyFile: %s\n",
+	fmt.Fprintf(&b, "  # Replaces auth_pass. Create it with 'headgate gossip genkey --out %s', and copy it to all hosts.\n  keyFile: %s\n",
 		c.Gossip.KeyFile, config.Quote(c.Gossip.KeyFile))
 	if c.Gossip.Listen != defaults.Gossip.Listen {
 		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(c.Gossip.Listen.String()))

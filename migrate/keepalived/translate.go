@@ -77,7 +77,7 @@ func (t *translator) translateFile(block []*statement) {
 	}
 	for _, script := range t.scripts {
 		if !script.used {
-			t.findings.add(Note, script.place, "%s: left out, because nothing tracks it", script.title)
+			t.findings.add(Note, script.place, "%s: left out, because no instance or sync group tracks it", script.title)
 		}
 	}
 }
@@ -86,7 +86,7 @@ func (t *translator) reportKeyword(s *statement, table map[string]remark) {
 	name := displayName(s.keyword())
 	r, known := table[s.keyword()]
 	if !known {
-		t.findings.add(LeftOut, s.place, "%s: no keyword that is known here (keepalived.conf(5) of version 2.2.7); is it misspelt?", name)
+		t.findings.add(LeftOut, s.place, "%s: unknown keyword; check its spelling (this command knows the keywords of keepalived 2.2.7)", name)
 		return
 	}
 	message := r.message
@@ -149,21 +149,21 @@ func (t *translator) reportTrackedScripts(s *statement, blockTitle string) {
 			t.findings.add(LeftOut, script.place, "%s: checking Kubernetes API servers is built in: move their VIP to vip.controlPlane.address, "+
 				"and list them in vip.controlPlane.nodes; an edge host cannot be one of these nodes", script.title)
 		case !script.checksProxy:
-			t.findings.add(LeftOut, script.place, "%s: headgate runs no scripts: let a systemd timer run it, "+
+			t.findings.add(LeftOut, script.place, "%s: headgate runs no check scripts; run this one from a systemd timer, "+
 				"and call 'headgate drain' when it fails and 'headgate undrain' when it succeeds again", script.title)
 		case hasWeight:
 			t.findings.add(Differs, script.place,
-				"%s: checking the proxy is built in, all the time (vip.proxyTimeout), and not a matter of weight: "+
-					"a host whose proxy is dead or hung owns no VIP", script.title)
+				"%s: headgate checks its proxy continuously (vip.proxyTimeout) and uses no weights; "+
+					"a host whose proxy is dead or hung gives up all VIPs", script.title)
 		default:
-			t.findings.add(Note, script.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout); "+
-				"if the script looks at more than that, let it call 'headgate drain' and 'headgate undrain'", script.title)
+			t.findings.add(Note, script.place, "%s: headgate checks its proxy continuously (vip.proxyTimeout); "+
+				"if the script also checks something else, make it call 'headgate drain' and 'headgate undrain'", script.title)
 		}
 		if script.checksAPIServer || script.checksHAProxy {
 			t.findings.add(Differs, script.place,
-				"if the VIP carries Kubernetes API servers beside other ports, or on another port than theirs, "+
-					"vip.controlPlane cannot serve them: apply a Service for them before the hand-over, "+
-					"as in the manual's 'Migrate from HAProxy and keepalived'")
+				"vip.controlPlane cannot serve a VIP that has other ports besides the Kubernetes API, "+
+					"or whose port differs from that of the API servers; "+
+					"in that case, apply a Service for the API servers before you move the VIP (see 'Migrate from HAProxy and keepalived' in the manual)")
 		}
 	}
 }
@@ -194,10 +194,11 @@ func (t *translator) reportTrackedInterfaces(s *statement, blockTitle string, vi
 		name := inner.keyword()
 		switch {
 		case !vipInterfaces[name]:
-			t.findings.add(LeftOut, inner.place, "%s: track_interface %s: headgate watches the link that carries the VIP, and no other: "+
-				"if a host without this one must not serve, let a script call 'headgate drain'", blockTitle, displayName(name))
+			t.findings.add(LeftOut, inner.place, "%s: track_interface %s: headgate watches only the interface that carries the VIP; "+
+				"if the host must stop serving when this other interface fails, call 'headgate drain' from a script", blockTitle, displayName(name))
 		case hasInlineWeight(inner):
-			t.findings.add(Differs, inner.place, "%s: track_interface %s: its weight is left out: a host whose link is down owns no VIP on it",
+			t.findings.add(Differs, inner.place,
+				"%s: track_interface %s: the weight is left out; a host always gives up the VIPs of an interface whose link is down",
 				blockTitle, displayName(name))
 		}
 	}
@@ -209,22 +210,23 @@ type notification struct {
 	place Place
 }
 
-// headgate appends four arguments when it runs the program, such as "INSTANCE web MASTER 100". In the messages below, the "last argument
-// but one" is therefore the state (MASTER), and the "last argument but two" is the name of the VIP (web).
+// headgate appends four arguments when it runs the program, such as "INSTANCE web MASTER 100". The messages count them from the end,
+// because the program may have arguments of its own before them.
 func (t *translator) readNotify(s *statement, blockTitle string) {
 	cmd, err := readCommand(s.raw)
 	switch {
 	case err != nil:
-		t.findings.add(LeftOut, s.place, "%s: %s: %v: write the program into vip.notify", blockTitle, s.keyword(), err)
+		t.findings.add(LeftOut, s.place, "%s: %s: %v; set the program in vip.notify yourself", blockTitle, s.keyword(), err)
 		return
 	case !safeProgram.MatchString(cmd.argv[0]) || slices.ContainsFunc(cmd.argv, isUnprintable):
-		t.findings.add(LeftOut, s.place, "%s: %s: vip.notify wants an absolute path of letters, digits and ._+-, "+
-			"and arguments without control characters: call this program from one", blockTitle, s.keyword())
+		t.findings.add(LeftOut, s.place, "%s: %s: vip.notify needs an absolute path of letters, digits and ._+-, "+
+			"and arguments without control characters; call this program from a wrapper script with such a path", blockTitle, s.keyword())
 		return
 	case s.keyword() != "notify":
 		state := strings.ToUpper(strings.TrimPrefix(s.keyword(), "notify_"))
 		t.findings.add(LeftOut, s.place,
-			"%s: %s: headgate runs one program for all states (vip.notify): let that one call this script when its last argument but one is %s",
+			"%s: %s: headgate runs one program for all states (vip.notify); "+
+				"make that program call this script when the second argument from the end is %s",
 			blockTitle, s.keyword(), state)
 		return
 	}
@@ -235,11 +237,11 @@ func (t *translator) readNotify(s *statement, blockTitle string) {
 	switch {
 	case t.notify.argv == nil:
 		t.notify = notification{cmd.argv, s.place}
-		t.findings.add(Differs, s.place, "notify: vip.notify runs without a shell and without privileges, and gets the same four arguments "+
-			"for every VIP: INSTANCE, the name of the VIP as it is called here, MASTER, BACKUP, FAULT or STOP, and the priority")
+		t.findings.add(Differs, s.place, "notify: vip.notify runs without a shell and without privileges; it gets four arguments: "+
+			"the word INSTANCE, the VIP's name in headgate.yaml, the state (MASTER, BACKUP, FAULT or STOP), and the priority")
 	case !slices.Equal(t.notify.argv, cmd.argv):
-		t.findings.add(LeftOut, s.place, "%s: notify: there is one vip.notify for all VIPs, and it is that of line %d: "+
-			"let that program look at its last argument but two, the name of the VIP", blockTitle, t.notify.place.Line)
+		t.findings.add(LeftOut, s.place, "%s: notify: headgate runs one vip.notify program for all VIPs, and uses the one from line %d; "+
+			"that program gets the VIP's name as the third argument from the end", blockTitle, t.notify.place.Line)
 	}
 }
 

@@ -195,7 +195,7 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 		field.Differs("a key in the body is not read, so such requests get 401")
 	}
 	if field := config.Key("hide_credentials"); !field.Bool() {
-		field.Note("pods do not get the key")
+		field.Note("headgate does not pass the API key on to the pods")
 	}
 	config.Key("realm").AcceptText()
 	r.reportPreflightDifference(config)
@@ -288,7 +288,7 @@ func (r *rule) prepareAuthentication(allowedCount int) bool {
 		return false
 	}
 	r.removeIdentityHeaders()
-	r.reportField.Note("pods get no X-Consumer-ID")
+	r.reportField.Note("headgate does not send the header X-Consumer-ID to the pods")
 	return true
 }
 
@@ -318,7 +318,7 @@ func (r *rule) applyConsumerPlugins(user *consumer) {
 		case plugin == nil:
 			field.FailClosed(missingPluginMessage)
 		case plugin.Key("disabled").Bool():
-			plugin.Note("it is disabled, and is left out")
+			plugin.Note("this plugin is disabled, so it is left out")
 		case isOnlyForOtherRoutes(plugin):
 			continue
 		case plugin.Key("plugin").Text() == rateLimiting:

@@ -175,7 +175,7 @@ func (c *converter) prepareRoute(r *framework.Route) {
 	r.Policies = append(r.Policies, c.sourceRangePolicies...)
 	noteIgnored(r.Source, serviceAnnotations)
 	if field := r.Source.Annotation(annotationPrefix + "response-buffering"); field.Exists() {
-		field.Note("headgate passes answers on as they arrive")
+		field.Note("this annotation is left out; headgate forwards responses as they arrive")
 	}
 }
 
@@ -183,7 +183,7 @@ func noteIgnored(o *framework.Object, names string) {
 	o.Annotation(annotationPrefix + "tags").MarkConverted() // tags only label entities in Kong's admin API
 	for name := range strings.FieldsSeq(names) {
 		if field := o.Annotation(annotationPrefix + name); field.Exists() {
-			field.Note("Kong ignores it on this kind of object, so it is left out")
+			field.Note("this annotation is left out, because Kong ignores it on this kind of object")
 		}
 	}
 }
@@ -201,12 +201,13 @@ func conversionTable() []framework.Row {
 		{
 			From: "`key-auth`, `basic-auth`, KongConsumer", To: "`authenticate`, with a Secret in the namespace of `--gateway`",
 			Note: "Keys in the query are not read. Passwords need `--with-secrets`. A consumer with a Secret that the input lacks is left out. " +
-				"`anonymous`, `consumerGroups` and several methods on one route close",
+				"`anonymous`, `consumerGroups` and several methods on one route fail closed",
 		},
 		{
 			From: "`jwt`", To: "`authenticate`, with a method for each credential",
-			Note: "At most 16. The `key` of a credential stands in the policy, which needs `--with-secrets`. Tokens in the query are not read. " +
-				"A secret has at least 32 bytes. `key_claim_name`, `secret_is_base64` and `maximum_expiration` close",
+			Note: "At most 16. The `key` of a credential is written into the policy, which needs `--with-secrets`. " +
+				"Tokens in the query are not read. A secret has at least 32 bytes. " +
+				"`key_claim_name`, `secret_is_base64` and `maximum_expiration` fail closed",
 		},
 		{From: "`acl`, `ip-restriction`", To: "`allow`, `clients`", Note: "Groups become the names of their consumers"},
 		{
@@ -215,7 +216,7 @@ func conversionTable() []framework.Row {
 		},
 		{
 			From: "`cors`, `redirect`, `request-transformer`, `response-transformer`", To: "filters",
-			Note: "Only headers are transformed. Templates, `rename`, and changes of the query or the body close",
+			Note: "Only headers are transformed. Templates, `rename`, and changes of the query or the body fail closed",
 		},
 		{From: "`request-termination`, `request-size-limiting`, `proxy-cache`", To: "`respond`, `proxy`, `cache`"},
 		{From: "plugins for logs, metrics, traces and request IDs", To: "listed"},
@@ -223,8 +224,7 @@ func conversionTable() []framework.Row {
 		{
 			From: "paths, `host-aliases`; `regex-prefix`, `methods`, `headers.*` of Ingresses", To: "matches, hostnames",
 			Note: "A rule fails closed if it would get requests that Kong gives to one with other access control, " +
-				"by `regex-priority` or otherwise. `snis`, " +
-				"`rewrite` and `override` close",
+				"by `regex-priority` or otherwise. `snis`, `rewrite` and `override` fail closed",
 		},
 		{From: "several classes of Ingresses", To: "a Gateway for each"},
 		{From: "an Ingress without `tls`", To: "a route for HTTP only", Note: "It is different, because Kong also serves it over HTTPS"},
@@ -236,8 +236,8 @@ func conversionTable() []framework.Row {
 		{From: "GatewayConfiguration of Kong Operator", To: "closed", Note: "It may keep the Gateway private"},
 		{
 			From: "`trusted_ips`, `real_ip_header`; the proxy's `loadBalancerSourceRanges`", To: "headgate.yaml; `clients`",
-			Note: "Trust in all addresses or in the PROXY protocol makes `ip-restriction` fail closed. A proxy of type ClusterIP, " +
-				"and nginx directives that may refuse clients, close all routes",
+			Note: "Trust in all addresses or in the PROXY protocol makes `ip-restriction` fail closed. " +
+				"A proxy of type ClusterIP, and nginx directives that may refuse clients, make all routes fail closed",
 		},
 		{
 			From: "`strip-path`, `path`, `preserve-host`, `host-header`", To: "`URLRewrite`",

@@ -125,7 +125,7 @@ func (r *rule) overridePlugins(reportAt framework.Field, plugins []*framework.Ob
 			continue
 		}
 		if plugin.Key("disabled").Bool() {
-			plugin.Note("it is disabled, and is left out")
+			plugin.Note("this plugin is disabled, so it is left out")
 			continue
 		}
 		pluginType := plugin.Key("plugin").Text()
@@ -186,7 +186,7 @@ func (r *rule) applyPlugins() {
 			convert(plugin.Key("config"))
 			reportUnreadConfig(plugin)
 		case pluginType == "prometheus":
-			plugin.Note("headgate has metrics of its own for each route")
+			plugin.Note("this plugin is left out; headgate has its own metrics for each route")
 		case isHarmless(pluginType):
 			plugin.Differs("the plugin %s is left out; headgate.yaml has the settings for logs, metrics, traces and request IDs", pluginType)
 		default:

@@ -52,7 +52,7 @@ func (r *rule) convertJWT(config framework.Field) {
 	optionalClaims := []string{"aud", "sub"}
 	if !slices.Contains(config.Key("claims_to_verify").Texts(), "exp") {
 		optionalClaims = append(optionalClaims, "exp")
-		config.Key("claims_to_verify").Note("expired tokens are refused, although it lacks exp")
+		config.Key("claims_to_verify").Note("headgate rejects expired tokens, although claims_to_verify does not list exp")
 	}
 	if claim := config.Key("key_claim_name"); cmp.Or(claim.Text(), "iss") != "iss" {
 		claim.FailClosed("headgate finds the key by the claim iss; write an EdgePolicy with jwt")

@@ -172,7 +172,7 @@ func (r *rule) convertRedirect(config framework.Field) {
 	}
 	if !keepPath {
 		to.Path = framework.ReplacePath(cmp.Or(path, "/"))
-		config.Key("location").Note("the query of the request is kept")
+		config.Key("location").Note("the redirect keeps the query string of the request")
 	}
 	// A rule with a redirect may have no backends, no rewrite and no second redirect.
 	r.BackendRefs, r.Retry = nil, nil

@@ -26,13 +26,13 @@ func (m *Migration) convertBGP(parsed ipam.MetalLB, s *snapshot.Snapshot, namesp
 	}
 	// If the input has none, BGP can be dropped, provided that every pool is also announced by ARP.
 	if len(s.BGPPeers) == 0 && !parsed.Peering.HasBGPOnlyAddresses() {
-		m.addNote("the input has no BGPPeer, so the pools with both kinds of advertisement are announced by ARP only")
+		m.addNote("the input has no BGPPeer, so pools that have both an L2Advertisement and a BGPAdvertisement are announced only by ARP")
 		return nil
 	}
 	out := &config.BGP{}
 	for _, p := range parsed.Peering.Peers {
 		if p.ASN == 0 {
-			m.reportNotServed("BGPPeer %s has dynamicASN: external; write the router into bgp.peers, with its asn", p.Name)
+			m.reportNotServed("BGPPeer %s has dynamicASN: external, which is not supported; add the router to bgp.peers, with its asn", p.Name)
 			continue
 		}
 		if out.ASN == 0 { // The first peer's local ASN becomes the default for all peers.
@@ -49,7 +49,8 @@ func (m *Migration) convertBGP(parsed ipam.MetalLB, s *snapshot.Snapshot, namesp
 	for _, a := range parsed.Peering.Advertisements {
 		ad, hasPeer := convertAdvertisement(a, parsed.Pools, out.Peers)
 		if a.AnnouncedBy == bgpconfig.ARPOwner { // only the host that answers ARP for an address announces it by BGP
-			m.addNote("pool %s is announced by both ARP and BGP, from one host at a time; if no client is in its subnet, write from: all",
+			m.addNote("pool %s is announced by both ARP and BGP, so only one host announces each address; "+
+				"if no client is in the pool's subnet, set from: all in its advertisement",
 				ad.Pools[0])
 		}
 		if !hasPeer {
@@ -59,10 +60,11 @@ func (m *Migration) convertBGP(parsed ipam.MetalLB, s *snapshot.Snapshot, namesp
 	}
 	for _, a := range s.BGPAdvertisements {
 		if len(a.NodeSelectors) > 0 {
-			m.addNote("BGPAdvertisement %s is for the nodes %q; all edge hosts announce it, unless you add hosts", a.Key, a.NodeSelectors)
+			m.addNote("BGPAdvertisement %s is limited to the nodes %q, but all edge hosts will announce it; "+
+				"to limit that, set hosts in the advertisement", a.Key, a.NodeSelectors)
 		}
 	}
-	m.addNote("the routers must accept the edge hosts as neighbors")
+	m.addNote("configure the routers to accept the edge hosts as BGP neighbors")
 	return out
 }
 
@@ -93,10 +95,11 @@ func (m *Migration) convertPeer(p bgpconfig.Peer, original *snapshot.BGPPeer, de
 			original.Key, out.PasswordFile)
 	}
 	if len(original.NodeSelectors) > 0 {
-		m.addNote("BGPPeer %s is for the nodes %q; all edge hosts connect to it, unless you add hosts", original.Key, original.NodeSelectors)
+		m.addNote("BGPPeer %s is limited to the nodes %q, but all edge hosts will connect to it; "+
+			"to limit that, set hosts in the peer's entry", original.Key, original.NodeSelectors)
 	}
 	if original.Source != "" || original.RouterID != "" {
-		m.addNote("BGPPeer %s has the sourceAddress or routerID of a node; each edge host uses its own address", original.Key)
+		m.addNote("BGPPeer %s sets a sourceAddress or routerID, which is left out; each edge host uses its own address", original.Key)
 	}
 	return out
 }

@@ -93,7 +93,8 @@ func (m *Migration) convertPoolsAndBGP(input *snapshot.Snapshot) ([]ipam.Pool, *
 	}
 	for _, p := range input.IPAddressPools {
 		if p.Namespace != namespace {
-			m.reportNotServed("IPAddressPool %s: only the pools of namespace %s are taken; give those of one installation", p.Key, namespace)
+			m.reportNotServed("IPAddressPool %s: only the pools of namespace %s are converted; "+
+				"pass the objects of one MetalLB installation at a time", p.Key, namespace)
 		}
 	}
 	// The passwords and node selectors of BGP peers cannot be carried over to headgate.yaml, so parse a copy without them.
@@ -105,8 +106,8 @@ func (m *Migration) convertPoolsAndBGP(input *snapshot.Snapshot) ([]ipam.Pool, *
 	}
 	for _, a := range input.L2Advertisements {
 		if len(a.Interfaces) > 0 {
-			m.addNote("L2Advertisement %s names the interfaces %q of the nodes; an edge host uses the one whose network holds the address, "+
-				"unless the pool has the key interface", a.Key, a.Interfaces)
+			m.addNote("L2Advertisement %s names the node interfaces %q, which are left out; "+
+				"an edge host uses the interface whose subnet contains the address, unless you set interface in the pool", a.Key, a.Interfaces)
 		}
 	}
 	return parsed.Pools, m.convertBGP(parsed, input, namespace)
@@ -125,20 +126,22 @@ func (m *Migration) reviewServices(all []*snapshot.Service, pools []ipam.Pool) l
 			inPools = inPools && slices.ContainsFunc(pools, func(p ipam.Pool) bool { return p.Contains(a) })
 		}
 		if !inPools {
-			m.addNote("Service %s has %v, which is not in these pools; headgate leaves it to its controller", service.Key, lb.Status.Addresses)
+			m.addNote("Service %s has the addresses %v, which are not all in these pools; "+
+				"headgate leaves this Service to its current controller", service.Key, lb.Status.Addresses)
 			continue
 		}
 		// headgate serves one load balancer class, and optionally the Services without a class. The first class that appears is chosen.
 		seenClasses[lb.Class] = true
 		out.Class = cmp.Or(out.Class, lb.Class)
 		if lb.Class != "" && lb.Class != out.Class {
-			m.reportNotServed("Service %s has the class %s, and headgate serves only one; recreate it with %s", service.Key, lb.Class, out.Class)
+			m.reportNotServed("Service %s has the class %s, but headgate serves only one load balancer class; "+
+				"recreate the Service with the class %s", service.Key, lb.Class, out.Class)
 		}
 		// With externalTrafficPolicy: Local, the pods see the client IP. headgate needs direct server return to preserve that.
 		if service.LocalTraffic {
 			out.DirectReturn = true
-			m.addNote("Service %s has externalTrafficPolicy: Local; its pods see the addresses of clients only if their nodes are on a link of "+
-				"the edge hosts", service.Key)
+			m.addNote("Service %s has externalTrafficPolicy: Local; its pods see the client IP only if their nodes are on the same layer 2 "+
+				"network as the edge hosts", service.Key)
 		}
 		if slices.ContainsFunc(service.Ports, func(p snapshot.ServicePort) bool { return p.Protocol == "SCTP" }) {
 			m.reportNotServed("Service %s has SCTP ports; only TCP and UDP are served", service.Key)

@@ -230,7 +230,7 @@ func (l *location) convertUpstream(backend gatewayv1.HTTPBackendRef, upstream fr
 	}
 	for _, key := range []string{"connect-timeout", "keepalive", "buffering", "buffers", "busy-buffers-size", "client-body-buffer-size"} {
 		if field := upstream.Get(key); field.Exists() {
-			field.Note("headgate.yaml sets that for all routes")
+			field.Note("this setting is left out; in headgate, it is set for all routes in headgate.yaml")
 		}
 	}
 	if cookie := upstream.Get("sessionCookie"); cookie.Get("enable").Bool() {

@@ -49,7 +49,7 @@ func (c *converter) convertConfigMap(entries framework.Field) {
 			field.FailClosed(
 				"it may restrict access, and is not converted; write what it does as a policy or in headgate.yaml, and remove it from the input")
 		case isTuningOnly(key):
-			field.Note("it changes no answer")
+			field.Note("this setting does not affect responses, and is left out")
 		default:
 			field.Differs("it is not converted")
 		}

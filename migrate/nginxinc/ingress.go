@@ -30,7 +30,7 @@ type ingress struct {
 func (in ingress) serverAnnotation(name string) framework.Field {
 	isMinion := in.object != in.master
 	if field := in.object.Annotation(orgPrefix + name); isMinion && field.Exists() {
-		field.Note("the controller ignores it on a minion")
+		field.Note("this annotation is left out, because the controller ignores it on a minion Ingress")
 	}
 	return in.orConfigMapDefault(in.master.Annotation(orgPrefix+name), name)
 }
@@ -236,7 +236,7 @@ func (in ingress) convertPathAnnotations(loc *location) {
 		"upstream-zone-size", "server-tokens",
 	} {
 		if field := in.inheritedAnnotation(name); field.Exists() {
-			field.Note("headgate.yaml sets that for all routes")
+			field.Note("this setting is left out; in headgate, it is set for all routes in headgate.yaml")
 		}
 	}
 	for _, backend := range loc.BackendRefs {
@@ -291,7 +291,7 @@ func (in ingress) convertBackend(loc *location, backend gatewayv1.HTTPBackendRef
 
 // A lifetime of 0 means a session cookie.
 func (l *location) enableStickySessions(field framework.Field, lifetime time.Duration) {
-	field.Note("the cookie gets a name and attributes of headgate's")
+	field.Note("headgate uses its own name and attributes for the session cookie")
 	l.SessionPersistence = &gatewayv1.SessionPersistence{}
 	if lifetime > 0 {
 		l.SessionPersistence.AbsoluteTimeout = framework.Duration(lifetime)

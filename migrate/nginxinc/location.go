@@ -129,7 +129,7 @@ func (l *location) rewritePath(field framework.Field, target string) {
 	l.pattern = ""
 	l.priorityPrefix = prefix + "/"
 	l.wasRegex = true
-	field.Note("the regular expression becomes the prefix %s, in which letter case counts", cmp.Or(prefix, "/"))
+	field.Note("the regular expression becomes the case-sensitive prefix %s", cmp.Or(prefix, "/"))
 	l.replacePrefix(cmp.Or(replacement, "/"))
 }
 

@@ -88,7 +88,7 @@ func conversionTable() []framework.Row {
 		{From: "`ingressClassName`", To: "a Gateway for each class, with the defaults of its ConfigMap"},
 		{
 			From: "`mergeable-ingress-type`", To: "a route for each minion, with the TLS, checks and defaults of its master",
-			Note: "A minion without a master fails closed, and so does an object whose host an older one has",
+			Note: "A minion without a master fails closed, and so does an object that has the same host as an older one",
 		},
 		{
 			From: "`rewrites`, `rewrite-target`, `app-root`", To: "`URLRewrite`, `RequestRedirect`",
@@ -106,10 +106,13 @@ func conversionTable() []framework.Row {
 		{From: "`ssl-services`, `grpc-services`, `websocket-services`", To: "`appProtocol`"},
 		{
 			From: "`lb-method`, `max-fails`, `fail-timeout`, `max-conns`, `sticky-cookie-services`",
-			To:   "annotations of the Service, `sessionPersistence`", Note: "Hashing is listed",
+			To:   "annotations of the Service, `sessionPersistence`", Note: "Hashing is only reported",
 		},
 		{From: "`proxy-next-upstream`, `proxy-next-upstream-tries`", To: "`retry`"},
-		{From: "`basic-auth-secret`, `limit-req-*`", To: "`authenticate.basic`, `limits`", Note: "A limit by anything but the address is listed"},
+		{
+			From: "`basic-auth-secret`, `limit-req-*`", To: "`authenticate.basic`, `limits`",
+			Note: "A limit by anything but the address is only reported",
+		},
 		{
 			From: "`location-snippets`, `server-snippets`", To: "filters and policies",
 			Note: "Only headers, sizes, timeouts and a list of `allow` before `deny all`. Any other directive fails closed",
@@ -120,7 +123,7 @@ func conversionTable() []framework.Row {
 		},
 		{
 			From: "Policy: `cors`, `hsts`, `ingressMTLS`, `egressMTLS`", To: "filters, `tls.frontend`, BackendTLSPolicy",
-			Note: "A revocation list fails closed. A client certificate for pods is listed",
+			Note: "A revocation list fails closed. A client certificate for pods is only reported",
 		},
 		{
 			From: "Policy: `jwt`, `oidc`, `waf`; `jwt-key`; App Protect", To: "closed",
@@ -133,12 +136,12 @@ func conversionTable() []framework.Row {
 		},
 		{
 			From: "VirtualServer, VirtualServerRoute", To: "HTTPRoutes with `pass`, `proxy`, `redirect`, `return`, `splits` and `matches`",
-			Note: "Negated conditions and `routeSelector` close. `errorPages` are listed",
+			Note: "Negated conditions and `routeSelector` fail closed. `errorPages` are only reported",
 		},
 		{From: "TransportServer, GlobalConfiguration", To: "TCPRoute, UDPRoute, TLSRoute"},
 		{
 			From: "the ConfigMap", To: "`headgate.yaml`, and defaults of the annotations",
-			Note: "All routes close if a Deployment names one that the files lack",
+			Note: "All routes fail closed if a Deployment names one that the files lack",
 		},
 	}
 }

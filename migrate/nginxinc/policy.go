@@ -205,7 +205,7 @@ func (l *location) convertIngressMTLS(spec framework.Field) {
 		spec.FailClosed("its Secret has a revocation list, and a Gateway checks none; serve the host from an Ingress with auth-tls-secret")
 	}
 	if depth := spec.Get("verifyDepth"); depth.Exists() {
-		depth.Note("chains of any length are accepted")
+		depth.Note("verifyDepth is left out; headgate accepts certificate chains of any length")
 	}
 	if mode == "off" {
 		return
@@ -227,7 +227,7 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 	sslName := spec.Get("sslName").Text()
 	for _, key := range []string{"verifyDepth", "protocols", "sessionReuse", "ciphers", "serverName"} {
 		if field := spec.Get(key); field.Exists() {
-			field.Note("headgate's own settings for TLS to pods apply")
+			field.Note("this setting is left out; headgate uses its own TLS settings for connections to pods")
 		}
 	}
 	ca.AcceptText() // The CA is not read below if the server is not verified.
@@ -270,7 +270,7 @@ func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 	key := limit.key.Text()
 	switch {
 	case limit.dryRun.Bool():
-		limit.dryRun.Note("the limit refuses nothing, and is left out")
+		limit.dryRun.Note("this rate limit is a dry run that rejects nothing, so it is left out")
 		return
 	case parts == nil:
 		limit.rate.Differs("it is not a rate; write one such as 10r/s or 600r/m")

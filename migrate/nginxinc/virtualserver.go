@@ -67,7 +67,7 @@ func (v *virtualServer) convertHost() (children []*framework.Object) {
 func noteUnusedUpstreams(object *framework.Object) {
 	for _, upstream := range object.Get("spec.upstreams").Items() {
 		if upstream.Get("service").Unread() != nil {
-			upstream.Note("no action names it")
+			upstream.Note("no action uses this upstream, so it is left out")
 		}
 	}
 }

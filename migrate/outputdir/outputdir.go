@@ -114,7 +114,7 @@ func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, [
 	}
 	if len(merged.Kept) > 0 {
 		findings = append(findings, finding(report.Alike, "your edits of "+strings.Join(merged.Kept, ", ")+
-			" are kept; this report judges the objects without them, so check the file with 'headgate lint'"))
+			" are kept; this report does not include those edits, so check the file with 'headgate lint'"))
 	}
 	return merged.Text, findings
 }

@@ -45,7 +45,7 @@ func (l *linter) excuseVariables(findings []lint.Finding, documents []gitops.Doc
 		}
 		if l.blamesVariable(f, framework.NewObject("", manifest, "").Field) {
 			findings[i].Severity = lint.Warning
-			findings[i].Message += "; the field has a variable without a value, which --var NAME=VALUE fills in"
+			findings[i].Message += "; the field contains a variable without a value; set it with --var NAME=VALUE"
 		}
 	}
 }

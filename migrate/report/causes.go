@@ -63,7 +63,7 @@ func (f Finding) acceptHint() string {
 	case f.Cause == "" || f.Level == Alike:
 		return ""
 	case f.Level == Closed:
-		return "to serve without it, if it restricts nothing: --accept " + f.Cause
+		return "if this setting does not restrict access, serve the route without it: --accept " + f.Cause
 	}
 	return "if this is harmless: --accept " + f.Cause
 }
@@ -126,7 +126,7 @@ func (a Accepted) Unmatched() (notes []Finding) {
 	for _, id := range slices.Sorted(maps.Keys(a.matched)) {
 		if !a.matched[id] {
 			notes = append(notes, Finding{Level: Alike, Subject: "--accept " + id,
-				Message: "no cause has this ID, so it changes nothing; the cause may be gone, or have another ID now"})
+				Message: "no finding has this ID, so the flag has no effect; the finding may be gone, or may have another ID now"})
 		}
 	}
 	return notes

@@ -79,7 +79,7 @@ func (p *Page) htmlSummary() *html.Node {
 	addCount(Different, p.Summary.Different, "served differently")
 	addCount(Alike, p.Summary.Alike, "served alike")
 	const uncolored = ""
-	addCount(uncolored, CountActionable(p.Findings), "settings that need a person")
+	addCount(uncolored, CountActionable(p.Findings), "settings to review")
 	return summary
 }
 

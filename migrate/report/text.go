@@ -10,7 +10,7 @@ import (
 
 const unexaminedHeading = "Not examined, so this report may be incomplete"
 
-const rollbackHeading = "The way back, from the step that you have reached"
+const rollbackHeading = "How to roll back, from the step that you have reached"
 
 func (l Level) displayName() string {
 	if l == NotServed {
@@ -123,7 +123,7 @@ func (p *Page) Text() []byte {
 	out.writeLine("From %s: %s", p.From, p.Installation)
 	out.writeLine("%s", p.Counts)
 	if n := CountActionable(p.Findings); n > 0 {
-		out.writeLine("Settings that need a person: %d", n)
+		out.writeLine("Settings to review: %d", n)
 	}
 	unexamined, installation := p.splitFindings()
 	if len(unexamined) > 0 {

@@ -94,7 +94,7 @@ func (f *File) Override(pairs []string) error {
 		case index < 0:
 			return fmt.Errorf("--set %s: unknown key; 'headgate help keys' lists them", key)
 		case strings.Contains(keys[index].Values, "{"): // the key's documented syntax shows objects, such as {name, addresses}
-			return fmt.Errorf("--set %s: its entries have fields; write it into headgate.yaml afterwards", key)
+			return fmt.Errorf("--set %s: this key takes a list of objects, which --set cannot express; add it to headgate.yaml afterwards", key)
 		}
 		values := []string{value}
 		if reflect.TypeOf(f.Value(key)).Kind() == reflect.Slice {
@@ -164,13 +164,13 @@ func (f *File) edgeHostsExample() string {
 	}
 	if addresses := f.classAddresses(); len(addresses) > 0 {
 		return fmt.Sprintf(`
-# Only you know the edge hosts. The addresses of the classes must be among their VIPs:
+# Fill in your edge hosts. The addresses of the classes must be among their VIPs:
 # gossip: {members: [192.0.2.11, 192.0.2.12]}
 # vip: {interface: eth0, addresses: %s}
 `, config.QuoteList(addresses))
 	}
 	return `
-# Only you know the edge hosts and the address that they share:
+# Fill in your edge hosts and the address that they share:
 # gossip: {members: [192.0.2.11, 192.0.2.12]}
 # vip: {interface: eth0, addresses: [192.0.2.10]}
 # publish: {addresses: [192.0.2.10]}

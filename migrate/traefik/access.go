@@ -122,7 +122,7 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 		}
 	}
 	if requestHeaders := config.Get("authRequestHeaders"); len(requestHeaders.Texts()) > 0 {
-		requestHeaders.Note("the server gets all headers of the request")
+		requestHeaders.Note("headgate sends all request headers to the authentication server")
 	}
 	if skip := config.Get("tls.insecureSkipVerify"); skip.Bool() && address.Scheme == "https" {
 		skip.Differs("the server's certificate is verified; name a ConfigMap with its authority in external.ca of the EdgePolicy")
@@ -162,14 +162,14 @@ func convertAuthResponseHeaders(result *step, list framework.Field) (claims, for
 
 func reportDroppedAuthOptions(config framework.Field) {
 	for _, dropped := range []struct{ key, advice string }{
-		{"trustForwardHeader", "trustedProxies and useForwardedHeaders in headgate.yaml decide whose X-Forwarded headers are believed"},
-		{"preserveLocationHeader", "let the server redirect to absolute URLs"},
+		{"trustForwardHeader", "trustedProxies and useForwardedHeaders in headgate.yaml decide whose X-Forwarded headers are trusted"},
+		{"preserveLocationHeader", "make the authentication server redirect to absolute URLs"},
 		{"headerField", "list the header in authResponseHeaders if the pod needs it"},
 		{"maxResponseBodySize", "an EdgePolicy has no such setting"},
-		{"maxBodySize", "the server gets no body"},
+		{"maxBodySize", "headgate sends no request body to the authentication server"},
 	} {
 		if field := config.Get(dropped.key); field.Text() != "" && field.Text() != "false" {
-			field.Note("it is left out; %s", dropped.advice)
+			field.Note("this option is left out; %s", dropped.advice)
 		}
 	}
 	if cookies := config.Get("addAuthCookiesToResponse"); len(cookies.Texts()) > 0 {

@@ -16,8 +16,8 @@ func (t *translation) readTrustedProxies(e *entryPoint) {
 	if trusted := e.option("forwardedheaders.trustedips"); trusted.value != "" {
 		t.trustedProxyOptions = append(t.trustedProxyOptions, trusted)
 		if !e.terminatesTLS() {
-			trusted.from.Note("a redirect to https also answers a proxy that has ended TLS itself, which is a loop; " +
-				"let such a proxy use port 443")
+			trusted.from.Note(
+				"if a proxy terminates TLS and forwards to this HTTP port, a redirect to HTTPS causes a loop; make that proxy connect to port 443")
 		}
 	}
 	const risk = "until then, lists of client IPs check the address of the load balancer"

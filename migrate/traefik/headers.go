@@ -114,7 +114,7 @@ func readCORS(config framework.Field) *gatewayv1.HTTPCORSFilter {
 		patterns.Differs("these origins are not allowed; list them in the CORS filter, where https://*.example.com is possible")
 	}
 	if len(cors.AllowOrigins) > 0 {
-		config.Get("accessControlAllowOriginList").Note("a preflight request gets 204, before any check")
+		config.Get("accessControlAllowOriginList").Note("headgate answers preflight requests with 204, before any access control")
 		return cors
 	}
 	if len(cors.AllowMethods)+len(cors.AllowHeaders) > 0 {

@@ -351,7 +351,8 @@ func (t *translation) convertGlobalOptions(in *installation) {
 	for _, file := range in.files {
 		for _, key := range []string{"http.routers", "tcp.routers", "udp.routers", "tls.certificates", "tls.stores"} {
 			if f := file.Get(key); f.Exists() {
-				f.Note("of the file provider only middlewares and TLS options are converted; write this as objects of Traefik, and convert again")
+				f.Note("only middlewares and TLS options are converted from the file provider; " +
+					"rewrite this section as Traefik's Kubernetes objects, and convert again")
 			}
 		}
 	}

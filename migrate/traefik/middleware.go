@@ -221,7 +221,7 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 		policySpec = convertCircuitBreaker(config)
 	case "compress":
 		policySpec = framework.Map{"compress": true}
-		config.Note("headgate compresses text with gzip, from 256 bytes on")
+		config.Note("headgate compresses text responses of 256 bytes or more with gzip")
 	case "retry":
 		result.retry = convertRetry(config)
 	case "contentType":
@@ -270,11 +270,11 @@ func convertRateLimit(config framework.Field) framework.Map {
 	if burstSize > requests {
 		burst.Differs("a client may send only the %d requests of one %s at once", requests, windowName)
 	} else if burstSize < requests {
-		burst.Note("a client may send the %d requests of one %s at once", requests, windowName)
+		burst.Note("the burst becomes larger: a client may send all %d requests of one %s at once", requests, windowName)
 	}
 	source := config.Get("sourceCriterion")
 	if strategy := source.Get("ipStrategy"); strategy.Exists() {
-		strategy.Note("the client is the one that trustedProxies name")
+		strategy.Note("ipStrategy is left out; headgate uses trustedProxies to find the client IP")
 	}
 	if source.Get("requestHeaderName").Text() != "" || source.Get("requestHost").Bool() {
 		source.Differs("requests are counted by the client's address")
@@ -293,7 +293,7 @@ func convertBuffering(config framework.Field) framework.Map {
 	if size := config.Get("maxResponseBodyBytes"); size.Int() > 0 {
 		size.Differs("responses have no limit")
 	}
-	config.Note("headgate decides itself what stays in memory, and retries failed connections")
+	config.Note("headgate decides by itself how much of a body it keeps in memory, and retries failed connections")
 	return framework.Map{"proxy": proxy}
 }
 
@@ -309,7 +309,8 @@ func convertCircuitBreaker(config framework.Field) framework.Map {
 	ratio, _ := strconv.ParseFloat(parts[1], 64) // The pattern matches only valid numbers.
 	pause := cmp.Or(config.Get("fallbackDuration").Duration(), 10*time.Second)
 	config.Note(
-		"both broken connections and statuses from 500 on count as failures; an open breaker answers 503, and one trial request closes it")
+		"broken connections and statuses of 500 or more count as failures; " +
+			"an open circuit breaker returns 503, and one successful trial request closes it")
 	percent := max(1, int(math.Round(ratio*100)))
 	return framework.Map{
 		"breaker": framework.Map{"failures": strconv.Itoa(percent) + "%", "pause": *framework.Duration(pause)},
@@ -329,7 +330,7 @@ func convertRetry(config framework.Field) *gatewayv1.HTTPRouteRetry {
 		}
 	}
 	if len(retry.Codes) == 0 || *retry.Attempts < 1 {
-		config.Note("headgate tries other endpoints after a failed connection without being asked")
+		config.Note("this middleware is left out; by default, headgate tries other endpoints after a failed connection")
 		return nil
 	}
 	if pause := config.Get("initialInterval").Duration(); pause > 0 {

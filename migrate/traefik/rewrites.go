@@ -451,7 +451,7 @@ func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	case traefikTarget != convertedTarget: // The range has paths like /x/api, and probePartialMatch has given it the target of /api itself.
 		c.from.Note("a path that only contains %s is redirected to %s", p.literal, p.path)
 	case withQuery.redirectCode == 0: // Traefik does not redirect a request with a query, but headgate will.
-		c.from.Note("%s is redirected with a query, too", p.sample)
+		c.from.Note("unlike Traefik, headgate also redirects %s if the request has a query string", p.sample)
 	case withQuery.path == noQuery.path && !strings.ContainsAny(p.path, "?#"): // Traefik drops the query.
 		p.path += "?"
 	}

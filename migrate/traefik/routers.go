@@ -53,7 +53,7 @@ func reportIgnoredAnnotations(object *framework.Object) {
 		if accessAnnotation.MatchString(name) {
 			object.Annotation(name).FailClosed("Traefik 2 and 3 ignore it, but it may be meant to restrict access; remove it, or write a Middleware")
 		} else {
-			object.Annotation(name).Note("Traefik 2 and 3 ignore it")
+			object.Annotation(name).Note("this annotation is left out, because Traefik 2 and 3 ignore it")
 		}
 	}
 }
@@ -121,7 +121,7 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 			// /dashboard would fall through to a public rule such as /. Such a route stays, and fails closed.
 			mustKeepBlocking := r.restrictsAccess() && len(entryPoints) > 0
 			if !mustKeepBlocking {
-				route.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
+				route.Note("this route leads to Traefik's own pages, so it is left out; use 'headgate dashboard' instead")
 				continue
 			}
 			route.FailClosed(
@@ -201,7 +201,7 @@ func (t *translation) readIngress(install *installation, object *framework.Objec
 	if defaultBackend := object.Get("spec.defaultBackend"); defaultBackend.Exists() && len(rules) == 0 {
 		addRouter(defaultBackend, defaultBackend).parseRule(`PathPrefix("/")`, math.MinInt32) // A default backend has the lowest priority.
 	} else if defaultBackend.Exists() {
-		defaultBackend.Note("Traefik ignores it beside rules")
+		defaultBackend.Note("the default backend is left out, because Traefik ignores it in an Ingress with rules")
 	}
 	for _, ingressRule := range rules {
 		hostname := ingressRule.Get("host").Text()

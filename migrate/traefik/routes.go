@@ -232,7 +232,7 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 				"methods that Gateway API lacks, such as PROPFIND, would reach an open rule; name the methods of that rule, and convert again")
 			return anyMethod
 		}
-		r.from.Note("it does not get the methods that Gateway API lacks, such as PROPFIND")
+		r.from.Note("this route does not match methods that Gateway API does not support, such as PROPFIND")
 	}
 	if m.OmittedMatcher != "" { // The match lacks a condition of the rule, so it would get too many requests.
 		r.from.FailClosed("Gateway API cannot match by %s", m.OmittedMatcher)
@@ -240,11 +240,11 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 	// A wildcard in Gateway API matches names at any depth, which may be more than Traefik's rule did.
 	if m.Host.IsWiderThanInTraefik() {
 		domain := m.Host.Name[len("*."):]
-		r.from.Note("it gets all names below %s that have no route, at any depth", domain)
+		r.from.Note("this route also matches all subdomains of %s, at any depth, that have no route of their own", domain)
 	}
 	// In Gateway API the prefix /app/ also matches /app, but not in Traefik.
 	if kind, path := m.Path.ToGatewayAPI(); kind == rule.SegmentPrefix && !m.Path.Has(path) {
-		r.from.Note("it also gets %s, unless another rule has that path", path)
+		r.from.Note("this route also matches %s, unless another rule has that path", path)
 	}
 	return m
 }

@@ -113,7 +113,7 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 			routerField.FailClosed(
 				"its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaderEdits) > 0 {
-			routerField.Note("its authentication server gets the headers before they are changed")
+			routerField.Note("the authentication server gets the request headers before the other middlewares change them")
 		}
 		routeRule.From = append(routeRule.From, middleware.from)
 		requestHeaderEdits = append(requestHeaderEdits, middleware.requestHeaders...)

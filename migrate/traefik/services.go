@@ -157,7 +157,8 @@ func convertStickyCookie(cookie, name framework.Field) *gatewayv1.SessionPersist
 	if !cookie.Exists() || cookie.Peek() == "false" { // the value of an annotation is a string
 		return nil
 	}
-	cookie.Note("sessions start anew, with a cookie of the browser's session that is HttpOnly; sessionPersistence needs the experimental CRDs")
+	cookie.Note(
+		"existing sticky sessions are lost, and the new cookie is an HttpOnly session cookie; sessionPersistence needs the experimental CRDs")
 	session := &gatewayv1.SessionPersistence{Type: new(gatewayv1.CookieBasedSessionPersistence)}
 	if name.Text() != "" {
 		session.SessionName = new(name.Text())
@@ -191,7 +192,7 @@ func (t *translation) readIngressBackend(in *installation, namespace string, ref
 	return result
 }
 
-const noALPNMessage = "headgate speaks HTTP/1.1 to a pod with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
+const noALPNMessage = "headgate uses HTTP/1.1 for TLS connections to pods, and does not negotiate HTTP/2; for gRPC, use a GRPCRoute"
 
 func defaultSchemeOf(kubeService *framework.Object, port int) (scheme string) {
 	if port == 443 {
@@ -225,7 +226,7 @@ func (t *translation) convertTransport(
 		schemeOption.FailClosed("Traefik does not serve Service %s, because allowExternalNameServices is off", serviceKey)
 	}
 	if passHost.Exists() && !passHost.Bool() {
-		passHost.Note("Host is the name of the Service, and not the address of a pod")
+		passHost.Note("headgate sends the name of the Service in the Host header, not the address of the pod")
 		result.steps = append(result.steps, &step{
 			from: passHost, requestHeaders: []header{{"Host", cmp.Or(externalName, serviceKey.Name+"."+serviceKey.Namespace+".svc")}},
 		})
@@ -243,7 +244,7 @@ func (t *translation) convertTransport(
 	}
 	for _, name := range []string{"forwardingTimeouts", "maxIdleConnsPerHost", "disableHTTP2"} {
 		if ref := transportSpec.Get(name); ref.Exists() {
-			ref.Note("the keys below upstreams in headgate.yaml decide this; only a responseHeaderTimeout of 0 or over a minute is converted")
+			ref.Note("set this under upstreams in headgate.yaml; responseHeaderTimeout is converted only if it is 0 or more than a minute")
 		}
 	}
 	serverName := cmp.Or(transportSpec.Get("serverName").Text(), externalName)

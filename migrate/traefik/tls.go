@@ -272,7 +272,7 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 	for key := range strings.FieldsSeq(
 		"maxVersion cipherSuites curvePreferences sniStrict alpnProtocols disableSessionTickets preferServerCipherSuites") {
 		if spec.Get(key).Exists() {
-			spec.Get(key).Note("the keys below tls in headgate.yaml decide this for all hostnames")
+			spec.Get(key).Note("this option is left out; the keys under tls in headgate.yaml apply to all hostnames")
 		}
 	}
 	t.convertClientAuth(listener, spec)

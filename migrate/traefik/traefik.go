@@ -72,7 +72,10 @@ func conversionTable() []framework.Row {
 				"such paths are listed as different. Further matches keep the priorities. A negated header or host is not converted. " +
 				"Pods get a path as the client has spelled it",
 		},
-		{From: "IngressRouteTCP, IngressRouteUDP", To: "TCPRoute, TLSRoute, UDPRoute", Note: "`ClientIP`, `ALPN` and a MiddlewareTCP close"},
+		{
+			From: "IngressRouteTCP, IngressRouteUDP", To: "TCPRoute, TLSRoute, UDPRoute",
+			Note: "`ClientIP`, `ALPN` and a MiddlewareTCP fail closed",
+		},
 		{
 			From: "`basicAuth`, `forwardAuth`, `ipAllowList`, `ClientIP`, `rateLimit`, `buffering`, `circuitBreaker`, `compress`",
 			To:   "EdgePolicy", Note: "Also in chains, entry points, `ExtensionRef` filters, and mounted YAML of the file provider",
@@ -97,11 +100,11 @@ func conversionTable() []framework.Row {
 		{From: "plugins, `digestAuth`, `passTLSClientCert`", To: "a route that fails closed"},
 		{
 			From: "TraefikService, ServersTransport", To: "weights, mirrors, BackendTLSPolicy, `appProtocol`",
-			Note: "`failover` and `highestRandomWeight` close. A rule for the `Content-Type` of gRPC with `scheme: h2c` becomes a GRPCRoute",
+			Note: "`failover` and `highestRandomWeight` fail closed. A rule for the `Content-Type` of gRPC with `scheme: h2c` becomes a GRPCRoute",
 		},
 		{
 			From: "TLSOption, TLSStore", To: "the Gateway",
-			Note: "Hosts that demand client certificates get a Gateway of their own, and routes of Gateway API on such a listener close. " +
+			Note: "Hosts that demand client certificates get a Gateway of their own, and routes of Gateway API on such a listener fail closed. " +
 				"Also from the Helm values and from files",
 		},
 		{
@@ -111,8 +114,9 @@ func conversionTable() []framework.Row {
 		},
 		{
 			From: "configuration that is named, but not in the input", To: "routes that fail closed",
-			Note: "All routes close, since it may give an entry point middlewares: Helm values, `envFrom` of a Traefik without flags, and a " +
-				"ConfigMap or Secret that is mounted where Traefik reads its configuration. In a cluster, the running Deployment stands for the values",
+			Note: "All routes fail closed, since it may give an entry point middlewares: Helm values, `envFrom` of a Traefik without flags, " +
+				"and a ConfigMap or Secret that is mounted where Traefik reads its configuration. " +
+				"In a cluster, the running Deployment stands for the values",
 		},
 	}
 }
@@ -197,8 +201,9 @@ func convert(c *framework.Conversion) {
 	t.applyMinTLSVersion()
 	keepsDefaultTimeout := t.pendingSettings[readTimeoutKey] == nil
 	if keepsDefaultTimeout {
-		c.AddPlanStep("Traefik waits for a silent pod without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey +
-			" in headgate.yaml, or give its rule timeouts.")
+		c.AddPlanStep(
+			"Traefik waits for a pod's response without a time limit, but headgate waits 60s. If a pod needs longer, raise " + readTimeoutKey +
+				" in headgate.yaml, or set timeouts in the route's rule.")
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.pendingSettings)) {
 		c.RequestSetting(t.pendingSettings[key].from, key, t.pendingSettings[key].values...)

@@ -40,7 +40,7 @@ ingress-nginx, MetalLB and keepalived have commands of their own. It writes thes
   headgate.yaml   the settings; a comment gives the origin of each key
   rbac.yaml       the roles for them
   report.txt      each cause that makes a route fail closed or differ, with its routes; the
-                  plan, and the way back. It is also printed
+                  plan, and how to roll back. It is also printed
   report.html     the same as one page that loads nothing
 
 With --in-place, headgate.yaml adopts the classes and Gateways of the old gateway, so that no chart or manifest has to
@@ -104,7 +104,7 @@ func setUpConvertCommand(cmd *cobra.Command, sourceProducts []framework.Product)
 	flags.BoolVar(&f.TakeOver, "take-over", false,
 		"keep the addresses of the old Gateways, and let external-dns read the routes; with --in-place, write statuses")
 	flags.BoolVar(&f.WithSecrets, "with-secrets", false,
-		"write the Secrets that need another form, with their values, into "+outputdir.SecretsFile)
+		"write converted copies of Secrets, including their values, into "+outputdir.SecretsFile)
 	return cmd
 }
 

@@ -35,7 +35,7 @@ func (f *migrationFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with the credentials of the cluster to read")
 	cli.AddContextFlagForNamedFile(cmd, &f.kubeContext)
-	flags.StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects in files that name none")
+	flags.StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` for objects in files that have none")
 	flags.StringArrayVar(&f.set, "set", nil,
 		"add a key to headgate.yaml as `key=value`, with lists separated by commas; may be given several times")
 	flags.StringVar(&f.out, "out", "headgate-migration", "`folder` to write to")

@@ -28,7 +28,7 @@ func (f *inPlaceFlags) addTo(cmd *cobra.Command) {
 func (f *inPlaceFlags) parse() (*framework.InPlace, error) {
 	if !f.enabled {
 		if len(f.classes)+len(f.gateways) > 0 {
-			return nil, errors.New("--class-address and --gateway-address are for objects that stay where they are: add --in-place")
+			return nil, errors.New("--class-address and --gateway-address work only with --in-place: add that flag")
 		}
 		return nil, nil
 	}

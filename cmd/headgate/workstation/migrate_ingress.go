@@ -50,7 +50,7 @@ Exit codes:
 	cli.AddConfigFlags(cmd, "kubeconfig", "namespaces")
 	cli.AddContextFlagForNamedFile(cmd, &f.kubeContext)
 	cmd.Flags().StringVar(&f.Class,
-		"class", "", "translate only Ingresses of these `classes`, separated by commas; "+ingresses.NoClass+" stands for none")
+		"class", "", "translate only Ingresses of these `classes`, separated by commas; "+ingresses.NoClass+" selects Ingresses without a class")
 	cmd.Flags().StringVar(&f.gateway, "gateway", "default/headgate", "`namespace/name` of the Gateway")
 	cmd.Flags().StringVar(&f.GatewayClass, "gateway-class", "headgate", "`name` of its GatewayClass")
 	cli.AddOutputFlag(cmd, &f.output)
@@ -122,7 +122,8 @@ func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot)
 		return err
 	}
 	if len(result.Closed) > 0 || len(result.Lost) > 0 {
-		return cli.Failed(fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(result.Closed), len(result.Lost)))
+		return cli.Failed(fmt.Errorf(
+			"rules that fail closed: %d, settings not translated: %d; the output lists them", len(result.Closed), len(result.Lost)))
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ reads the values of a Helm release of ingress-nginx. It changes neither files no
   headgate.yaml   serves the same Ingresses beside ingress-nginx; a comment gives the origin of each key
   rbac.yaml       the roles for that configuration, for every step of the plan
   report.txt      each Ingress as not served, different or alike, with the commands to apply; the flags that have
-                  no counterpart; the plan, and the way back. It is also printed
+                  no counterpart; the plan, and how to roll back. It is also printed
   report.html     the same as one page that loads nothing
 
 Several controllers, such as an internal and a public one, become one configuration in which each class has its own addresses.

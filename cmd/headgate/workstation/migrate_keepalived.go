@@ -48,9 +48,9 @@ Exit codes:
 	flags.StringVar(&flagValues.out, "out", "", "new `file` to write to, instead of standard output")
 	flags.BoolVar(&flagValues.include, "include", false, "read the files that are included, too")
 	flags.StringVar(&flagValues.configID,
-		"config-id", "", "`id` whose lines (@id) are read, as keepalived's -i (default the hostname up to its first dot)")
+		"config-id", "", "read the lines marked with this `id` (@id), like keepalived -i (default: the hostname up to its first dot)")
 	flags.StringArrayVar(&flagValues.members, "member", nil,
-		"`address` of a host, this one or another; may be given several times (default those that the file names)")
+		"`address` of a host in the group, which may be this one; may be given several times (default: the addresses in the file)")
 	cli.AcceptDeprecatedFlagNames(cmd)
 	return cmd
 }
@@ -102,7 +102,7 @@ func (f *keepalivedFlags) options() (keepalived.Options, error) {
 		address, err := netip.ParseAddr(text)
 		isPlainUnicast := address.IsGlobalUnicast() && address.Zone() == "" && !address.Is4In6()
 		if err != nil || !isPlainUnicast {
-			return options, fmt.Errorf("--member %s: write a unicast address by which the others reach the host, such as 10.0.0.12", text)
+			return options, fmt.Errorf("--member %s: write a unicast address at which the other hosts reach that host, such as 10.0.0.12", text)
 		}
 		options.Peers = append(options.Peers, address)
 	}

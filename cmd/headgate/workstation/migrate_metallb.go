@@ -31,7 +31,7 @@ Exit codes:
   headgate migrate metallb pools.yaml >> /etc/headgate/headgate.yaml`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return cli.UsageError(fmt.Errorf("write one file, or - for standard input; see '%s --help'", cmd.CommandPath()))
+				return cli.UsageError(fmt.Errorf("pass exactly one file, or - for standard input; see '%s --help'", cmd.CommandPath()))
 			}
 			return nil
 		},

@@ -152,7 +152,7 @@ func (m *inPlaceMigration) runMigration() {
 
 	// The chart "api" cannot be served in place, so migrate copies its Ingress and its IngressRoute, and exits with 1. Chart upgrades will not
 	// update those copies. The report counts these two objects as "different", and the Ingresses of the other two charts as "alike".
-	m.assertContains(m.migrate(1), "2 different, 2 alike", "it is copied, and not served in place, because it needs the filter URLRewrite")
+	m.assertContains(m.migrate(1), "2 different, 2 alike", "is copied instead of served in place, because it needs the filter URLRewrite")
 	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/rbac.yaml"))) // creates the namespace of the new Gateway
 	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/objects.yaml")))
 	m.install(newAddress)

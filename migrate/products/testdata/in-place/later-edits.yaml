@@ -1,7 +1,7 @@
 # The class gets the login of the entry point without exceptions, so it also covers a renamed Ingress.
 #= ingressClasses: "use":"shop/staff"
 #= followOldGateway: true
-#= plan: detach the copies
+#= plan: Detach the copies
 #! objects: except
 #! findings: but not to
 apiVersion: apps/v1
@@ -35,7 +35,7 @@ spec:
 #! ingressClasses: traefik
 #= findings: its default TLS options ask for client certificates
 #= objects: Ingress/shop/www=
-#= plan: detach the copies
+#= plan: Detach the copies
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: traefik}

@@ -54,8 +54,8 @@ spec:
 # Traefik guards /admin.php, which headgate would give to the open Ingress. So the host is copied.
 #= ingressClasses: "except":["shop/admin","shop/web"]
 #= Ingress admin: would not apply the same policies to web.test/admin~
-#= Ingress web: it is copied
-#! Ingress other: it is copied
+#= Ingress web: this object is copied
+#! Ingress other: this object is copied
 #! objects: other.test
 apiVersion: apps/v1
 kind: Deployment
