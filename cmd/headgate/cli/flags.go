@@ -26,7 +26,7 @@ func keyFlags() []keyFlag {
 		{name: "namespaces", key: "namespaces", usage: "`namespaces` to read, separated by commas; no others are read"},
 		{name: "ingress-class", key: "ingressClass", usage: "`name` of the Ingress class to serve"},
 		{name: "proxy-mode", key: "proxy.mode", usage: "`mode`: external (systemd runs nginx) or managed (this daemon does)"},
-		{name: "stop-proxy-with-daemon", key: "proxy.stopWithDaemon", usage: "managed only: stop nginx when the daemon stops"},
+		{name: "stop-proxy-with-daemon", key: "proxy.stopWithDaemon", usage: "stop nginx when the daemon stops (only with --proxy-mode managed)"},
 		{name: "state-dir", key: "stateDir", usage: "`folder` of files that must survive a reboot"},
 		{name: "runtime-dir", key: "runtimeDir", usage: "`folder` of sockets, nginx.conf and temporary files"},
 		{name: "log-level", key: "log.level", usage: "`level`: debug, info, warn or error"},
@@ -79,7 +79,7 @@ func AddContextFlagForNamedFile(cmd *cobra.Command, name *string) {
 	AddContextFlag(cmd, name)
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
 		if *name != "" && !cmd.Flags().Changed("kubeconfig") {
-			return UsageError(errors.New("--context needs the file that has this context: add --kubeconfig ~/.kube/config"))
+			return UsageError(errors.New("--context needs a kubeconfig file: add --kubeconfig ~/.kube/config"))
 		}
 		return nil
 	}

@@ -46,7 +46,7 @@ func Failed(err error) error {
 
 // NeedSubcommand is the RunE of a command that does nothing without a subcommand.
 func NeedSubcommand(cmd *cobra.Command, _ []string) error {
-	return UsageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
+	return UsageError(fmt.Errorf("a subcommand is missing; see '%s --help'", cmd.CommandPath()))
 }
 
 // Execute runs the command line and returns the exit code.
@@ -157,6 +157,7 @@ func RequireArgs(names ...string) cobra.PositionalArgs {
 		if len(args) == len(names) {
 			return nil
 		}
-		return fmt.Errorf("%d arguments are given: write %s; see '%s --help'", len(args), strings.Join(names, " and "), cmd.CommandPath())
+		return fmt.Errorf(
+			"wrong number of arguments (%d): expected %s; see '%s --help'", len(args), strings.Join(names, " and "), cmd.CommandPath())
 	}
 }

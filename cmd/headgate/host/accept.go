@@ -49,7 +49,7 @@ Exit codes:
 			if err := admin.Call(cmd.Context(), cfg.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &accepted); err != nil {
 				return daemonCallError(err)
 			}
-			printMessage := cli.LinePrinter("there is no loss to accept: exactly what the source lists is served")
+			printMessage := cli.LinePrinter("there is no mass deletion to accept: this host already serves exactly what the source lists")
 			switch {
 			case accepted.Held != nil:
 				printMessage = cli.LinePrinter("accepted: the source listed %s before, and now lists %s", accepted.Held.Before, accepted.Held.Now)

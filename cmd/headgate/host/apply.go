@@ -41,7 +41,8 @@ func (f *changeFlags) addTo(cmd *cobra.Command) *cobra.Command {
 	f.output = cli.TextOutput
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "check and show the change, without making it")
 	cmd.Flags().BoolVar(&f.force, "force", false, "make the change even if it causes errors, such as a missing Service")
-	cmd.Flags().IntVar(&f.ifVersion, "if-version", 0, "only if the manifest is at this `version`; 0: only if it does not exist")
+	cmd.Flags().IntVar(&f.ifVersion, "if-version", 0,
+		"make the change only if the manifest is at this `version`; 0 means that it must not exist yet")
 	return withCallFlags(cmd, &f.output)
 }
 
@@ -94,7 +95,7 @@ func (*singleFileFlag) Type() string     { return "file" }
 
 func (f *singleFileFlag) Set(path string) error {
 	if *f != "" {
-		return errors.New("a manifest is one file: run the command for each")
+		return errors.New("a manifest must be a single file: run the command once for each file")
 	}
 	*f = singleFileFlag(path)
 	return nil

@@ -54,7 +54,8 @@ Exit codes:
 				return cli.PrintResult(cmd.OutOrStdout(), output, list, text.Upstreams)
 			}
 			if args[0] == "" {
-				return cli.UsageError(errors.New("the name of the Service port is empty: write namespace/service/port, or nothing"))
+				return cli.UsageError(errors.New(
+					"the name of the Service port is empty: write namespace/service/port, or leave out the argument to list all"))
 			}
 			request := admin.Request{Path: "/peers/" + url.PathEscape(args[0]), LegacyPath: "/v1/peers?upstream=" + url.QueryEscape(args[0])}
 			return printCall(cmd, output, request, text.Endpoints)

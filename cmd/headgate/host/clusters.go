@@ -101,8 +101,9 @@ Exit codes:
 	}
 	flags := cmd.Flags()
 	flags.StringVarP(&shift.Namespace, "namespace", "n", "", "shift only the Services of this `namespace`")
-	flags.BoolVar(&shift.Reset, "reset", false, "return to the weights in headgate.yaml; with --namespace, to the common shares")
-	flags.BoolVar(&shift.Force, "force", false, "shift even if a Service would lose all endpoints, or a host cannot follow")
+	flags.BoolVar(&shift.Reset, "reset", false,
+		"return to the weights in headgate.yaml; with --namespace, return to the shares of all other namespaces")
+	flags.BoolVar(&shift.Force, "force", false, "shift even if a Service would lose all endpoints, or a host cannot apply the new shares")
 	return withCallFlags(cmd, &output)
 }
 

@@ -53,7 +53,8 @@ Exit codes:
 		},
 	}
 	cmd.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "give up after this `time`")
-	cmd.Flags().DurationVar(&sessionIdle, "session-idle", time.Minute, "sticky sessions count until they have been idle for this `time`")
+	cmd.Flags().DurationVar(&sessionIdle, "session-idle", time.Minute,
+		"treat a sticky session as ended after it has been idle for this `time`")
 	return withCallFlags(cmd, &output)
 }
 

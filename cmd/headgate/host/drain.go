@@ -34,7 +34,7 @@ are left.` + exitCodesOfVIPCommands,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if wait < 0 {
-				return cli.UsageError(errors.New("--wait is negative: write a time such as 1m, or 0s not to wait"))
+				return cli.UsageError(errors.New("--wait is negative: write a time such as 1m, or 0s to skip the wait"))
 			}
 			c, err := runningConfig(cmd)
 			if err != nil {

@@ -75,7 +75,7 @@ Exit codes:
 	flags := cmd.Flags()
 	flags.StringArrayVarP(&f.request.Header, "header", "H", nil, "request `header`, as 'Name: value'; may be given several times")
 	flags.StringVarP(&f.request.Method, "method", "X", http.MethodGet, "request `method`")
-	flags.StringVar(&f.request.Client, "client", "", "`address` of the client (default: an unassigned one)")
+	flags.StringVar(&f.request.Client, "client", "", "`address` of the client (default: an address that is not assigned to anyone)")
 	flags.StringVar(&f.request.Address, "address", "", "`address` that the client connects to (default: one that serves the host)")
 	cli.AddOutputFlag(cmd, &f.output)
 	return cmd

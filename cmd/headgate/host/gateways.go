@@ -44,7 +44,8 @@ Exit codes:
 				return err
 			}
 			if len(args) == 1 && len(list.Gateways) == 0 {
-				return cli.Failed(fmt.Errorf("%q has no Gateway of headgate: write NAMESPACE or NAMESPACE/NAME, or nothing to list all",
+				return cli.Failed(fmt.Errorf(
+					"no Gateway of headgate matches %q: write NAMESPACE or NAMESPACE/NAME, or leave out the argument to list all",
 					args[0]))
 			}
 			return cli.PrintResult(cmd.OutOrStdout(), output, list, text.Gateways)

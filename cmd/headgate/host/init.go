@@ -45,8 +45,8 @@ func (f *setupFlags) addTo(cmd *cobra.Command) {
 	flags.StringVar(&f.access.CA, "ca", "", "`file` with the CA of the API server, in PEM")
 	flags.StringArrayVar(&f.manifests, "manifests", nil, "`folder` of manifests to serve instead of a cluster; may be given several times")
 	flags.BoolVar(&f.standalone, "standalone", false, "read neither a cluster nor a folder: serve what 'headgate apply' stores")
-	flags.StringVar(&f.iface, "interface", "", "`interface` that carries the VIPs (default the one in whose network they are)")
-	flags.StringVar(&f.address, "address", "", "`address` by which the other hosts reach this one (default that of the interface)")
+	flags.StringVar(&f.iface, "interface", "", "`interface` that carries the VIPs (default: the one whose subnet contains them)")
+	flags.StringVar(&f.address, "address", "", "`address` at which the other hosts reach this one (default: the address of the interface)")
 	flags.StringSliceVar(&f.routers.Addresses, "bgp-peer", nil,
 		"`address` of a router to which this host announces the VIPs by BGP; may be given several times")
 	flags.IntVar(&f.routers.PeerASN, "bgp-peer-asn", 0, "AS `number` of the routers")
@@ -115,7 +115,8 @@ func (f *setupFlags) hasServerFlags() bool { return f.access != setup.ClusterAcc
 func (f *setupFlags) prepareKubeconfig() (path string, content []byte, err error) {
 	if f.sourceCount() > 1 {
 		return "", nil,
-			errors.New("there is one source only: give --kubeconfig, or --api-server with --token-file and --ca, or --manifests, or --standalone")
+			errors.New(
+				"only one source of objects is allowed: give --kubeconfig, or --api-server with --token-file and --ca, or --manifests, or --standalone")
 	}
 	path, err = f.pathInConfigDir("kubeconfig")
 	if err != nil {
@@ -152,10 +153,10 @@ func (f *setupFlags) manifestDirs() ([]string, error) {
 		}
 		info, err := os.Stat(list[i])
 		if err != nil {
-			return nil, fmt.Errorf("--manifests: %w: make the folder first, or name another", err)
+			return nil, fmt.Errorf("--manifests: %w: create the folder first, or name another one", err)
 		}
 		if !info.IsDir() {
-			return nil, fmt.Errorf("--manifests: %s is not a folder: name one", list[i])
+			return nil, fmt.Errorf("--manifests: %s is not a folder: give the folder that contains the manifests", list[i])
 		}
 	}
 	return list, nil
@@ -202,7 +203,7 @@ func newInit() *cobra.Command {
 passed as flags. Otherwise it lists the missing flags. It overwrites an edited configuration only with --force, and
 keeps a backup.
 
---force prints each setting that goes. It keeps the control plane's VIP and the address pools, with their members and
+--force prints each setting that it removes. It keeps the control plane's VIP and the address pools, with their members and
 routers, unless options replace them or --group names another group.
 
 With a VIP it also creates the group's secret (gossip.key, mode 0640), and prints the 'headgate join' command for the
@@ -376,7 +377,7 @@ func (f *setupFlags) promptForInterface(ctx context.Context, terminal *setup.Ter
 	if err != nil {
 		defaultAnswer = ""
 	}
-	f.iface, err = terminal.Ask(ctx, "Interface that carries them", defaultAnswer, func(answer string) error {
+	f.iface, err = terminal.Ask(ctx, "Interface that carries the VIPs", defaultAnswer, func(answer string) error {
 		if !slices.Contains(names, answer) {
 			return fmt.Errorf("write one of %s", strings.Join(names, ", "))
 		}

@@ -39,7 +39,7 @@ join writes the same files as init. The string does not contain the settings tha
 passwords. On a host in another subnet, override them with --bgp-peer. If you passed --acme-email to init, pass it
 to join, too.
 
---force prints each setting that goes. A host that stays in its group keeps its address pools, and also the control
+--force prints each setting that it removes. A host that stays in its group keeps its address pools, and also the control
 plane's VIP unless the string has one. A host that moves to another group drops them.
 
 --show prints the string on a host that is already set up.
@@ -68,7 +68,7 @@ const maxJoinStringBytes = 64 << 10
 func readJoinString(cmd *cobra.Command, args []string) (string, error) {
 	switch {
 	case len(args) == 0:
-		return "", errors.New("write the string that 'headgate init' printed on another host, or - to read it from standard input")
+		return "", errors.New("pass the string that 'headgate init' printed on another host, or - to read it from standard input")
 	case args[0] != "-":
 		return args[0], nil
 	}
@@ -178,8 +178,8 @@ func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitati
 			"start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 	}
 	if !slices.Contains(invitation.Peers, f.address) {
-		steps = append(steps, "add "+f.address+" to gossip.members on the other hosts, "+
-			"so that each finds this one by itself, and restart headgate-vip there")
+		steps = append(steps, "add "+f.address+" to gossip.members on the other hosts, so that they can find this host, "+
+			"and restart headgate-vip there")
 	}
 	for i, step := range steps {
 		if i == 0 {
@@ -195,14 +195,14 @@ func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitati
 
 func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return cli.UsageError(errors.New("--show takes no string: it prints one"))
+		return cli.UsageError(errors.New("--show prints the join string, and takes no argument"))
 	}
 	c, err := config.Load(f.configFile, nil, config.SourceOptional)
 	if err != nil {
 		return cli.UsageError(fmt.Errorf("configuration:\n%w", err))
 	}
 	if len(c.VIP.All()) == 0 || len(c.Gossip.Peers) == 0 {
-		return cli.UsageError(fmt.Errorf("%s has no VIP, or names no hosts in gossip.members: there is nothing to join", f.configFile))
+		return cli.UsageError(fmt.Errorf("%s has no VIP, or no hosts in gossip.members, so there is no group to join", f.configFile))
 	}
 	secret, err := secretInUse(cmd, c)
 	if err != nil {

@@ -43,7 +43,7 @@ func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Lo
 	case c.Format == config.Journal && os.Getenv("JOURNAL_STREAM") != "":
 		h, err := slogjournal.NewHandler(&slogjournal.Options{Level: options.Level, ReplaceGroup: journalKey, ReplaceAttr: journalAttr})
 		if err != nil {
-			return nil, nil, fmt.Errorf("open the journal (log.format journal; write text to do without): %w", err)
+			return nil, nil, fmt.Errorf("open the journal (set log.format to text to log without it): %w", err)
 		}
 		handler = h
 		if queue != nil {

@@ -36,7 +36,7 @@ pluginDir or with 'headgate apply', and an EdgePolicy turns it on. /usr/share/do
 func newPluginNew() *cobra.Command {
 	return &cobra.Command{
 		Use:   "new NAME",
-		Short: "Write a plugin and its tests to start from",
+		Short: "Create a sample plugin with tests",
 		Long: `new writes NAME.lua, a small plugin that works, and its tests, NAME.test.yaml. NAME may begin with a folder. ` +
 			`No file is overwritten.
 
@@ -64,7 +64,7 @@ Exit codes:
 func newPluginTest() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "test FILE...",
-		Short: "Run the tests of plugins in a gateway of their own",
+		Short: "Run the tests of plugins in a temporary gateway",
 		Long: `test runs the cases in NAME.test.yaml against the plugin NAME.lua beside it. It starts a whole gateway with nginx, a backend
 and a service for the plugin's calls, all on loopback, and removes them afterwards. It needs no cluster and no running daemon, and
 takes only the keys under proxy from the configuration. /usr/share/doc/headgate/operations/plugins.md describes the cases.

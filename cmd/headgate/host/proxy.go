@@ -54,7 +54,8 @@ func openProxy(cmd *cobra.Command) (*proxyunit.Proxy, error) {
 		return nil, err
 	}
 	if c.Proxy.Mode != config.External {
-		return nil, cli.UsageError(fmt.Errorf("proxy.mode is %s: the daemon runs nginx; write external, or nothing, for %s to do it",
+		return nil, cli.UsageError(fmt.Errorf(
+			"proxy.mode is %s, so the daemon runs nginx itself; to let %s run nginx, set proxy.mode to external or remove the key",
 			c.Proxy.Mode, assemble.ProxyUnit))
 	}
 	log, _, err := newLogger(c.Log, cmd.ErrOrStderr())

@@ -21,7 +21,7 @@ func newProxyUpgrade() *cobra.Command {
 	cmd := proxyCommand(&cobra.Command{
 		Use:   "upgrade",
 		Short: "Replace the running nginx with the one on disk, without losing a request",
-		Long: `upgrade first tries the nginx on disk in private. If it can serve, and has all features that are in use, it is started on
+		Long: `upgrade first tests the nginx on disk, without traffic. If it can serve, and has all features that are in use, it is started on
 the listeners of the running one. The old nginx then accepts no more requests, and ends with its last connection.
 
 The daemon does the same by itself after an update of nginx or of a library, unless proxy.autoUpgrade is off. Unlike
@@ -72,7 +72,7 @@ func withMainPIDUpdate(upgrade runFunc) runFunc {
 			return nil
 		}
 		if err := nginxproc.ReloadUnit(cmd.Context(), assemble.ProxyUnit); err != nil {
-			cmd.PrintErrf("systemd follows the new nginx only when the old one has ended: %v\n", err)
+			cmd.PrintErrf("systemd could not be updated, and will track the new nginx only after the old one has exited: %v\n", err)
 		}
 		return nil
 	}
@@ -84,7 +84,7 @@ func isRunning(pid int) bool { return unix.Kill(pid, 0) == nil }
 func reportUpgrade(cmd *cobra.Command, result proxyupdate.Result, err error) error {
 	switch {
 	case errors.Is(err, nginxproc.ErrNotRunning):
-		_, err := fmt.Fprintln(cmd.OutOrStdout(), "nginx does not run: nothing to upgrade")
+		_, err := fmt.Fprintln(cmd.OutOrStdout(), "nginx is not running: there is nothing to upgrade")
 		return err
 	case errors.As(err, new(*proxyupdate.RejectedError)):
 		return fmt.Errorf("%w\nThe old nginx keeps serving; %s", err, proxyupdate.RestartWarning)
@@ -94,6 +94,6 @@ func reportUpgrade(cmd *cobra.Command, result proxyupdate.Result, err error) err
 	if result.IgnoredTrialError != "" {
 		cmd.PrintErrln("Warning:", result.IgnoredTrialError)
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "nginx was replaced: PID %d serves\n", result.MasterPID)
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "nginx was replaced: the new master process has PID %d\n", result.MasterPID)
 	return err
 }

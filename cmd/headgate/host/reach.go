@@ -46,7 +46,7 @@ Exit codes:
 				return err
 			}
 			if len(args) == 1 && args[0] == "" {
-				return cli.UsageError(errors.New("the name is empty: write a node, namespace/service, or nothing"))
+				return cli.UsageError(errors.New("the name is empty: write a node or namespace/service, or leave out the argument to list all"))
 			}
 			var report reach.Report
 			if err := admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Path: "/reach"}, &report); err != nil {

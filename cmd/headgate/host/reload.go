@@ -49,7 +49,7 @@ Exit codes:
 			}
 			result, err := callAPI[admin.Reconfiguration](cmd, request)
 			if errors.Is(err, admin.ErrRefused) {
-				return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("nothing is changed, the configuration in force stays: %w", err)}
+				return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("nothing was changed, and the current configuration stays active: %w", err)}
 			} else if err != nil {
 				return err
 			}
@@ -97,7 +97,8 @@ func writeReload(w io.Writer, result admin.Reconfiguration) error {
 		fmt.Fprintf(&b, "needs 'systemctl restart headgate' (no request is lost): %s\n", strings.Join(result.Restart, ", "))
 	}
 	if len(result.RestartVIP) > 0 {
-		fmt.Fprintf(&b, "needs 'systemctl restart headgate-vip', if that was not done since: %s\n", strings.Join(result.RestartVIP, ", "))
+		fmt.Fprintf(&b,
+			"needs 'systemctl restart headgate-vip', unless you have already restarted it: %s\n", strings.Join(result.RestartVIP, ", "))
 	}
 	if b.Len() == 0 {
 		b.WriteString("nothing changed\n")

@@ -46,12 +46,13 @@ a Secret with the key token, or with tls.crt and tls.key.
 	flags.StringVar(&f.Namespace, "namespace", "monitoring", "`namespace` of the objects and of the Secret")
 	flags.StringToStringVar(&f.Labels, "label", nil,
 		"label of the objects as `key=value`, for the scrapeConfigSelector of Prometheus; may be given several times")
-	flags.StringVar(&f.Site, "site", "", "`name` for the label site, by which the alerts tell groups apart; the same on all hosts of a group")
+	flags.StringVar(&f.Site, "site", "",
+		"`name` for the label site, which alerts use to distinguish groups; use the same name on all hosts of a group")
 	flags.StringVar(&f.Credentials,
 		"credentials", "headgate-metrics", "`name` of the Secret, or of the files NAME.token, NAME.crt and NAME.key")
 	flags.BoolVar(&f.ClientCertificate, "client-certificate", false, "authenticate with a client certificate instead of a token")
 	flags.StringVar(&f.caFile,
-		"ca-file", "", "PEM `file` with the authority of metrics.remote.certificateFile (default: the last certificate of that chain)")
+		"ca-file", "", "PEM `file` with the CA of metrics.remote.certificateFile (default: the last certificate of that chain)")
 	flags.BoolVar(&f.KeepNamespace, "keep-namespace", false,
 		"with metrics.ingressNginx: do not rename the label namespace to exported_namespace")
 	return cmd

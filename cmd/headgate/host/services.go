@@ -46,7 +46,7 @@ Exit codes:
 			if len(args) == 1 {
 				list = list.FilterByName(args[0])
 				if len(list.Services) == 0 {
-					return cli.Failed(fmt.Errorf("%q has no TCP or UDP service: leave out the name to list all", args[0]))
+					return cli.Failed(fmt.Errorf("no TCP or UDP service matches %q: leave out the name to list all", args[0]))
 				}
 			}
 			defer printHint(cmd, output, "'headgate backends' lists the Services behind HTTP routes.")

@@ -73,7 +73,7 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 		if dir, found := config.RuntimeDirOf(file, overrides); found {
 			c.RuntimeDir = dir
 		}
-		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "the configuration is refused, so the default paths are used: %v\n", err)
+		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "the configuration is invalid, so the default paths are used: %v\n", err)
 	}
 	return bundle.Subject{
 		Config: withActiveHome(cmd, c), File: file, Now: time.Now(),
@@ -106,7 +106,7 @@ func writeBundle(cmd *cobra.Command, path string, subject bundle.Subject) error 
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing or incomplete: %s\n", name, why)
 	}
 	// The count includes manifest.json, which does not list itself.
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "wrote %s: %d files, with hashes for secrets\n", path, len(manifest.Files)+1)
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "wrote %s: %d files; secrets are replaced by hashes\n", path, len(manifest.Files)+1)
 	if err != nil {
 		return fmt.Errorf("print: %w", err)
 	}

@@ -89,7 +89,7 @@ Exit codes:
 	cmd.Flags().BoolVar(&t.view.Failing, "errors", false, "list the routes with the most errors instead of the busiest")
 	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "`time` between two updates")
 	cmd.Flags().IntVar(&t.maxRoutes, "routes", 50, "maximum `number` of routes in a list, up to 200")
-	cmd.Flags().StringVar(&t.host, "host", "", "show only the traffic of the host of this `name`")
+	cmd.Flags().StringVar(&t.host, "host", "", "show only the traffic of the edge host with this `name`")
 	cli.AddConfigFlags(cmd, "runtime-dir")
 	cli.AddOutputFlag(cmd, &output)
 	return cmd

@@ -160,7 +160,7 @@ Exit codes:
 			// The file may have been edited since the process started.
 			if status.StartedWithoutVIPs(c) {
 				restartNeeded := health.New(health.VIPRestartNeeded,
-					"the VIP process was started before a VIP was configured: systemctl restart headgate-vip")
+					"the VIP process was started before a VIP was configured: run 'systemctl restart headgate-vip'")
 				status.Conditions = append(status.AllConditions(), restartNeeded)
 				status.Degraded = status.Conditions.Messages()
 			}

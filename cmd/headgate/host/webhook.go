@@ -97,7 +97,7 @@ controller. install sets Fail only after the webhook has responded.
   headgate webhook install --print | kubectl apply -f -`,
 	}, f.install)
 	cmd.Flags().StringVar(&f.address,
-		"address", "", "`host:port` at which the API server calls (default webhook.listen, or the first VIP with its port)")
+		"address", "", "`host:port` that the API server calls (default: webhook.listen, or the first VIP with that port)")
 	cmd.Flags().StringVar(&f.policy, "failure-policy", "", "`policy` while the webhook does not answer: Ignore (the default) or Fail")
 	cli.CompleteFlag(cmd, "failure-policy", "Ignore", "Fail")
 	cmd.Flags().BoolVar(&f.print, "print", false, "print the objects as YAML instead of storing them")
@@ -148,7 +148,8 @@ func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
 	}
 	if webhook.CheckAddress(address) != nil {
 		return nil,
-			cli.UsageError(errors.New("the configuration does not say where the API server can call: give --address, such as 192.0.2.10:9443"))
+			cli.UsageError(errors.New(
+				"the configuration has no address at which the API server can reach the webhook: give --address, such as 192.0.2.10:9443"))
 	}
 	keys, err := webhook.NewKeys(address, time.Now())
 	return keys, cli.Failed(err)
@@ -181,7 +182,8 @@ func (f *webhookFlags) printStatus(cmd *cobra.Command, status webhooksetup.Statu
 		return cli.Failed(err)
 	}
 	printText := cli.LinePrinter("the webhook is registered at %s with failurePolicy %s; its CA is valid until %s\n%s",
-		status.Address, status.FailurePolicy, status.CAExpiry.Format(time.DateOnly), cmp.Or(status.Problem, "it answers the API server"))
+		status.Address, status.FailurePolicy, status.CAExpiry.Format(time.DateOnly), cmp.Or(status.Problem,
+			"the API server can reach the webhook"))
 	if err := cli.PrintAs(cmd.OutOrStdout(), f.output, status, printText); err != nil {
 		return err
 	}
@@ -214,7 +216,7 @@ func newWebhookRotate() *cobra.Command {
 	f := &webhookFlags{}
 	cmd := f.setUpCommand(&cobra.Command{
 		Use:   "rotate",
-		Short: "Change the webhook's CA and secret path without a gap",
+		Short: "Change the webhook's CA and secret path without an interruption",
 		Long: `rotate moves on to the next CA and path, which hosts and API servers already accept. The former ones stay valid until
 the next rotation. Serving certificates need no command: each host renews its own.` + webhookExitCodes,
 		Example: `  headgate webhook rotate`,

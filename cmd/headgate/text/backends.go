@@ -46,7 +46,7 @@ func upstreamNote(u backends.Upstream) string {
 	case u.Clusters != nil && u.Down < u.Peers:
 		return formatClusterShares(u.Clusters)
 	case u.Down > 0 && u.Down >= notDraining:
-		return "all are down, so all are used"
+		return "all endpoints are down, so all of them are tried"
 	}
 	return "-"
 }

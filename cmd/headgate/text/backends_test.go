@@ -35,7 +35,7 @@ func TestUpstreamAndEndpointTables(t *testing.T) {
 	const want = `SERVICE PORT ENDPOINTS  DRAINING  DOWN  EJECTED  IN FLIGHT  NOTE
 a/b/80       0      0         0     0        0          no endpoints: 503
 shop/web/80  12     0         0     7        3          most endpoints are down or ejected, so all of them are tried
-shop/web/81  2      1         1     0        0          all are down, so all are used
+shop/web/81  2      1         1     0        0          all endpoints are down, so all of them are tried
 shop/web/82  2      0         0     0        0          -
 shop/web/80: p2c, 4 endpoints, revision 7; most endpoints are down or ejected, so all of them are tried; 2 requests wait for an endpoint
 ADDRESS           WEIGHT  STATE                                      IN FLIGHT  FAILURES  SHARE  LAST ERROR

@@ -95,7 +95,7 @@ func printShifts(p *terminal.Page, overview clusters.Overview) {
 		}
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(byNamespace)) {
-		p.ContinueEntry("namespace %s has its own: %s", namespace, strings.Join(byNamespace[namespace], ", "))
+		p.ContinueEntry("namespace %s has its own shares: %s", namespace, strings.Join(byNamespace[namespace], ", "))
 	}
 }
 
@@ -104,7 +104,7 @@ func printClusterFindings(p *terminal.Page, c clusters.Details) {
 		p.AddLine(ifElse(c.InUse || c.Home, "ERROR", "warning"), "%s: %s", c.Name, problem)
 	}
 	if !c.StoredAt.IsZero() {
-		p.AddLine("note", "%s: its endpoints are those that were stored at %s", c.Name, c.StoredAt.UTC().Format(time.RFC3339))
+		p.AddLine("note", "%s: headgate uses the endpoints that it stored at %s", c.Name, c.StoredAt.UTC().Format(time.RFC3339))
 	}
 	if c.Overlaps != "" {
 		p.AddLine("note", "%s: its pod network overlaps that of %s, so it is reached only through NodePorts", c.Name, c.Overlaps)

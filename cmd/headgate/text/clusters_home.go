@@ -29,7 +29,8 @@ func HomeChange(w io.Writer, change home.Change) error {
 		fmt.Fprintf(&b, "%s can become the primary cluster without a loss; nothing was changed\n", change.To)
 	}
 	if len(change.Pending) > 0 {
-		fmt.Fprintf(&b, "not serving the routes of %s yet: %s; run 'headgate status' there\n", change.To, strings.Join(change.Pending, ", "))
+		fmt.Fprintf(&b,
+			"these hosts do not serve the routes of %s yet: %s; run 'headgate status' there\n", change.To, strings.Join(change.Pending, ", "))
 	}
 	if _, err := io.WriteString(w, b.String()); err != nil {
 		return fmt.Errorf("write the change of the primary cluster: %w", err)

@@ -17,7 +17,7 @@ func Gateways(w io.Writer, list gateways.List) error {
 	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	if len(list.Gateways) == 0 {
 		fmt.Fprintln(table,
-			"no Gateways: each needs a GatewayClass whose controllerName is among controllerNames; headgate status shows errors")
+			"no Gateways: a Gateway needs a GatewayClass whose controllerName is listed in controllerNames; run 'headgate status' to see errors")
 	}
 	for i := range list.Gateways {
 		if i > 0 {

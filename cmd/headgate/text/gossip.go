@@ -33,7 +33,7 @@ func GossipStatus(w io.Writer, status gossip.Status) error {
 			p.AddLine("key", "%s in use", id)
 			continue
 		}
-		p.AddLine("key", "%s accepted: the rotation is not finished", id)
+		p.AddLine("key", "%s is also accepted, because the key rotation is not finished", id)
 	}
 	for _, r := range status.Retired {
 		p.AddLine("key", "%s retired at %s", r.ID, r.At.UTC().Format(time.RFC3339))

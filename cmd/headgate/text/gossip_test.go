@@ -31,7 +31,7 @@ problem     WrongKey 10.0.0.3 for 0s: another key
 host        a at , group
 member      b at 10.0.0.2:7946
 key         11111111 in use
-key         22222222 accepted: the rotation is not finished
+key         22222222 is also accepted, because the key rotation is not finished
 key         33333333 retired at 1970-01-01T00:00:00Z
 `
 	if out.String() != want || !status.Degraded() {

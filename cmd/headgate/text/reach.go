@@ -15,13 +15,13 @@ func Reach(w io.Writer, report reach.Report) error {
 	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintf(table, "mode: %s\n", report.Mode)
 	if report.FreezeReason != "" {
-		fmt.Fprintf(table, "FROZEN: %s; their endpoints are kept, and this host is graded down\n", report.FreezeReason)
+		fmt.Fprintf(table, "FROZEN: %s; their endpoints stay in use, and this host's health grade is lowered\n", report.FreezeReason)
 	}
 	for _, note := range report.Notes {
 		fmt.Fprintf(table, "note: %s\n", note)
 	}
 	for _, route := range report.DrainingRoutes {
-		fmt.Fprintf(table, "removed once it is drained: %s\n", formatPodRoute(reach.RouteState{Route: route}))
+		fmt.Fprintf(table, "this route will be removed when it has drained: %s\n", formatPodRoute(reach.RouteState{Route: route}))
 	}
 	if len(report.Nodes) > 0 {
 		fmt.Fprintln(table, "\nNODE\tFAMILY\tMETHOD\tSTATE\tWHY")
@@ -104,7 +104,7 @@ func printServiceEndpoints(w io.Writer, service reach.ServiceReport) {
 			state += ", draining"
 		}
 		if service.Unreachable {
-			state += ", kept because no other is left"
+			state += ", still used because no other endpoint is left"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", service.Upstream, service.Mode, p.Address, cmp.Or(p.Node, "-"), p.Way, state)
 	}

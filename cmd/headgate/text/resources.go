@@ -54,7 +54,7 @@ func (v TopView) printResources(w io.Writer, resources []admin.Resource) {
 		parts = append(parts, fmt.Sprintf("%s %d%%", r.Kind, r.Percent()))
 	}
 	if len(parts) > 0 {
-		fmt.Fprintf(w, "Fullest resources: %s\n", strings.Join(parts, ", "))
+		fmt.Fprintf(w, "Most used resources: %s\n", strings.Join(parts, ", "))
 	}
 	low := slices.DeleteFunc(slices.Clone(resources), func(r admin.Resource) bool { return r.State != admin.ResourceLow })
 	for _, r := range low[:v.limitRows(len(low))] {

@@ -149,7 +149,7 @@ func (p *statusPage) printSource(s admin.Status) {
 	p.AddLine("source", "%s %s: %s, %s%s", s.Source.Kind, s.Source.Detail,
 		ifElse(s.Source.Synced, "synced", "NOT SYNCED"), ifElse(s.Source.Healthy, "healthy", "UNHEALTHY"), p.forDuration(s.Source.Since))
 	if others := s.Source.OtherAPIServers; len(others) > 0 {
-		p.ContinueEntry("API server %s; if it fails: %s", s.Source.APIServer, strings.Join(others, ", "))
+		p.ContinueEntry("API server %s; fallbacks: %s", s.Source.APIServer, strings.Join(others, ", "))
 	}
 	if c := s.ConfigMap; c != nil {
 		p.AddLine("configmap", "%s changes %s", c.Name, ifElse(len(c.Settings) > 0, strings.Join(c.Settings, ", "), "nothing"))
@@ -169,7 +169,7 @@ func (p *statusPage) printRevision(s admin.Status) {
 	}
 	// While LastKnownGood is set, the daemon takes the counts from the state log. If the log has another revision, they stay empty.
 	if s.LastKnownGood && s.Counts == (admin.Counts{}) {
-		p.AddLine("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
+		p.AddLine("serves", "the state that the proxy already has; counts are not available, because the state log has a different revision")
 	} else {
 		c := s.Counts
 		p.AddLine("serves", "%s, %s, %s, %s, %s", countOf(c.Hostnames, "hostname"), countOf(c.Routes, "route"),

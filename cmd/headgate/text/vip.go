@@ -26,7 +26,7 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 		}
 	}
 	if s.RoutesOnly {
-		p.ContinueEntry("no VIP: the process only keeps the routes to pods")
+		p.ContinueEntry("no VIP is configured: this process only maintains the routes to pods")
 	} else {
 		p.printHosts(s)
 	}
@@ -105,14 +105,14 @@ func (p *vipPage) printServices(s *vipclient.Services) {
 		if h.InSync {
 			p.ContinueEntry("%d connections are copied to %s", s.Copies.Flows, h.Host)
 		} else {
-			p.ContinueEntry("%s is not in sync", h.Host)
+			p.ContinueEntry("the connection state is not in sync with %s", h.Host)
 		}
 	}
 	if s.Unprotected > 0 {
 		p.ContinueEntry("%d connections so far could not have survived a failover: see vip.snat", s.Unprotected)
 	}
 	if s.Uncopied+s.Copies.Refused > 0 {
-		p.ContinueEntry("%d connections were taken over without their state, and the kernel refused the state of %d",
+		p.ContinueEntry("%d connections were taken over without their conntrack state; the kernel rejected %d copied conntrack entries",
 			s.Uncopied, s.Copies.Refused)
 	}
 }
@@ -128,7 +128,7 @@ func hostNotes(s vipclient.Status) string {
 	usesNoBGP := func(v speaker.VIPStatus) bool { return !v.Mode.BGP() }
 	allUseBGP := len(s.VIPs) > 0 && !slices.ContainsFunc(s.VIPs, usesNoBGP)
 	if s.HasLongLifetime && !allUseBGP {
-		notes = append(notes, "no other edge host could take over: if this process ends, the addresses stay for a minute")
+		notes = append(notes, "no other edge host can take over, so the addresses stay for a minute if this process stops")
 	}
 	if len(notes) == 0 {
 		return ""
@@ -154,13 +154,13 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 		p.ContinueEntry("it has been %s%s, because %s", v.State, p.forDuration(v.Since), explainReason(v.Reason))
 	}
 	if v.Pinned {
-		p.ContinueEntry("moved here by the administrator: it stays while this host can serve it")
+		p.ContinueEntry("the administrator moved this VIP here; it stays while this host can serve it")
 	}
 	if v.Obstacle != "" {
-		p.ContinueEntry("cannot be taken here: %s", v.Obstacle)
+		p.ContinueEntry("this host cannot take the VIP: %s", v.Obstacle)
 	}
 	if v.Conflicts > 0 {
-		p.ContinueEntry("%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.RivalMAC)
+		p.ContinueEntry("%d conflicting announcements arrived while this host owned the VIP, the last from %s", v.Conflicts, v.RivalMAC)
 	}
 	for _, s := range v.Servers {
 		if s.Role != speaker.Serving {
@@ -233,7 +233,7 @@ func (p *vipPage) printMember(member speaker.MemberStatus, heartbeats heartbeat.
 		p.ContinueEntry("%s: heard %s, %d heartbeats%s", channel.Channel, p.ago(channel.LastReceived), channel.Heartbeats, lost)
 	}
 	if heartbeats.Host != "" {
-		p.ContinueEntry("declared dead for a crash: %d (%d later found running), for silence: %d (%d later found running)",
+		p.ContinueEntry("times declared dead: %d after a crash (%d false alarms), %d after missed heartbeats (%d false alarms)",
 			heartbeats.Crashes, heartbeats.FalseCrashes, heartbeats.Silences, heartbeats.FalseSilences)
 	}
 }

@@ -9,7 +9,7 @@ import (
 // The result completes a sentence of `headgate vip status`, such as "it has been active for 1m0s, because …".
 func explainReason(reason speaker.Reason) string {
 	clauses := map[speaker.Reason]string{
-		speaker.Adopted:       "it kept the address over a restart",
+		speaker.Adopted:       "it kept the address during a restart",
 		speaker.Vacant:        "the VIP had no owner",
 		speaker.OwnerReleased: "the previous owner gave the VIP up",
 		speaker.OwnerCrashed:  "the VIP process of the previous owner crashed",
@@ -17,7 +17,7 @@ func explainReason(reason speaker.Reason) string {
 		speaker.OwnerUnready:  "the proxy of the previous owner could not serve",
 		speaker.HandedOver:    "the VIP was handed over as planned",
 		speaker.Joined:        "it joined the hosts that announce the VIP",
-		speaker.Started:       "its VIP process started then",
+		speaker.Started:       "its VIP process started at that time",
 		speaker.HigherTerm:    "another host took the VIP more recently",
 		speaker.LowerRank:     "a preferred host claimed the VIP, too",
 		speaker.DeafRival:     "another host claimed the VIP and could not hear this one",

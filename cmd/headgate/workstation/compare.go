@@ -81,19 +81,20 @@ func newCompare(machine Machine) *cobra.Command {
 	cli.AddContextFlagForNamedFile(cmd, &f.kubeContext)
 	flags := cmd.Flags()
 	flags.StringVar(&f.oldAddress, "old", "", "`address` of the gateway that serves today")
-	flags.StringVar(&f.newAddress, "new", "", "`address` of the gateway that is to replace it")
-	flags.StringVar(&f.options.NewCluster, "cluster", "", "compare the cluster with this `name` with the primary cluster, through one gateway")
+	flags.StringVar(&f.newAddress, "new", "", "`address` of the gateway that will replace the old one")
+	flags.StringVar(&f.options.NewCluster, "cluster", "", "`name` of the cluster to compare with the primary cluster, through one gateway")
 	flags.StringVar(&f.options.OldCluster, "old-cluster", "", "`name` of the cluster to compare --cluster with (default: the primary cluster)")
 	flags.StringArrayVar(&f.logs, "access-log", nil, "send the requests of this `file`; - is standard input; may be given several times")
 	flags.IntVar(&f.plan.MaxFromLog, "max-requests", 2000, "`number` of different requests to take from access logs; 0 means all")
-	flags.StringSliceVar(&f.plan.Hosts, "host", nil, "ask only for these `names`; also the host of log lines that have none")
-	flags.StringSliceVar(&f.plan.Classes, "class", nil, "use only the objects of these Ingress or Gateway `classes`; - stands for none")
-	flags.StringSliceVar(&f.plan.Methods, "methods", []string{http.MethodGet, http.MethodHead}, "the only `methods` that are sent")
+	flags.StringSliceVar(&f.plan.Hosts, "host", nil, "send requests only for these `names`; also used as the host of log lines that have none")
+	flags.StringSliceVar(&f.plan.Classes, "class", nil,
+		"use only the objects of these Ingress or Gateway `classes`; - selects objects without a class")
+	flags.StringSliceVar(&f.plan.Methods, "methods", []string{http.MethodGet, http.MethodHead}, "send only these `methods`")
 	flags.StringArrayVarP(&f.headers, "header", "H", nil, "add a header to each request, as `'Name: value'`; may be given several times")
 	flags.StringSliceVar(&f.ignore, "ignore", nil,
 		fmt.Sprintf("accept differences of these `causes`: header:NAME, cookie:NAME, or one of %v", compare.Causes()))
-	flags.Float64Var(&f.options.Rate, "rate", 20, "most `requests` per second, to both gateways together")
-	flags.DurationVar(&f.options.Timeout, "timeout", 10*time.Second, "longest wait for one answer")
+	flags.Float64Var(&f.options.Rate, "rate", 20, "maximum `requests` per second, to both gateways together")
+	flags.DurationVar(&f.options.Timeout, "timeout", 10*time.Second, "maximum time to wait for one response")
 	cli.AddOutputFlag(cmd, &f.output)
 	return cmd
 }
@@ -254,7 +255,7 @@ func (f *compareFlags) readFromCluster(ctx context.Context, c config.Config, add
 		err := clusterinput.ListManifests(ctx, c, f.kubeContext, cli.Version(), kind, add)
 		// A missing permission for Gateway API is no error, because the Ingresses can still be compared.
 		if kind != "Ingress" && apierrors.IsForbidden(err) {
-			f.plan.Note("this kubeconfig may not list all objects of Gateway API, so routes may be missing")
+			f.plan.Note("this kubeconfig lacks permission to list some Gateway API objects, so routes may be missing")
 		} else if err != nil {
 			return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 		}

@@ -55,7 +55,7 @@ Exit codes:
 	}
 	cli.AddConfigFlags(cmd, "ingress-class")
 	cmd.Flags().StringVar(&f.gatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass to check, unless the files define it")
-	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects that name none")
+	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` for objects that have none")
 	addVariablesFlag(cmd, &f.variables)
 	cmd.Flags().BoolVar(&f.checks, "checks", false, "list the access control of each path, with the objects that ask for it")
 	cmd.Flags().BoolVar(&f.strict, "strict", false, "fail on warnings, too")

@@ -15,7 +15,7 @@ import (
 )
 
 func addVariablesFlag(cmd *cobra.Command, variables *[]string) {
-	cmd.Flags().StringArrayVar(variables, "var", nil, "fill in a ${NAME} of the files as `NAME=VALUE`; may be given several times")
+	cmd.Flags().StringArrayVar(variables, "var", nil, "set a ${NAME} variable in the files, as `NAME=VALUE`; may be given several times")
 }
 
 func readGitOps(cmd *cobra.Command, paths []string, namespace string, variables []string) (*gitops.Files, error) {

@@ -109,7 +109,7 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 		"- not serving - spec.parentRefs[0]", // The route "typo" is on no listener, because of a mistake in this field.
 		"http, shop degraded",                // The route "shop" is on the listeners "http" and "shop", and lacks a Service.
 	)
-	expectOutput("gateways $NS/none", "has no Gateway")
+	expectOutput("gateways $NS/none", "no Gateway of headgate matches")
 	expectOutput("status", "programmed; `headgate gateways`", "HTTPRoute $NS/typo")
 	expectOutput("reach", "$OTHER/far")
 	// The API names a listener as namespace/Gateway/listener. "partly" means that only some of a route's backends are unavailable.

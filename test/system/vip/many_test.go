@@ -81,8 +81,8 @@ func testGarbageOnAdminSocket(t *testing.T, proxy *viplab.Proxy) {
 	}{
 		{[]string{"vip", "move", "web", "nobody"}, `no host of that name is known: write one of ["b" "a"]`},
 		{[]string{"vip", "move", "", ""}, `no VIP is called "": write one of ["web"]`},
-		{[]string{"vip", "move", "web"}, "1 arguments are given: write VIP and HOST"},
-		{[]string{"vip", "release"}, "0 arguments are given: write VIP"},
+		{[]string{"vip", "move", "web"}, "wrong number of arguments (1): expected VIP and HOST"},
+		{[]string{"vip", "release"}, "wrong number of arguments (0): expected VIP"},
 		{[]string{"vip", "release", "x\ny"}, `no VIP is called "x\ny": write one of ["web"]`},
 	} {
 		out, err := owner.Command(t, tc.arguments...)

@@ -33,7 +33,8 @@ func Comparison(w io.Writer, report compare.Report) error {
 		p.AddBlankLine()
 	}
 	if len(report.Noise) > 0 {
-		p.AddLine("noise", "not compared where the old gateway's own answers vary: %s", formatCounts(report.Noise))
+		p.AddLine("noise",
+			"these parts were not compared, because they vary between the old gateway's own responses: %s", formatCounts(report.Noise))
 	}
 	if len(report.Ignored) > 0 {
 		p.AddLine("ignored", "%s", formatCounts(report.Ignored))

@@ -208,7 +208,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	expect(runHeadgate("webhook", "install", "--address", sharedAddress.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"),
 		`failurePolicy Ignore.*gets no answer.*exit status 1$`)
 	sharedAddress.move(webhookAddresses[0])
-	expect(runHeadgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), `failurePolicy Fail.*it answers the API server\n$`)
+	expect(runHeadgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"),
+		`failurePolicy Fail.*the API server can reach the webhook\n$`)
 
 	expect(apply(ingress("web", "shop.test", "")), `^ingress\S+ created\n$`)
 	expect(apply(invalidIngress("new")), `denied the request: InvalidAnnotation: annotation \S+whitelist-source-range.*exit status 1$`)
@@ -282,7 +283,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 		return checkOutput(metrics.Body, `\nheadgate_webhook_ready 1\n.*headgate_webhook_reviews_total\{outcome="refused"\} [1-9]`)
 	})
 
-	const webhookWorks = `failurePolicy Fail.*it answers the API server\n$`
+	const webhookWorks = `failurePolicy Fail.*the API server can reach the webhook\n$`
 	sharedAddress.move(webhookAddresses[1])
 	expect(runHeadgate("webhook", "status", "--wait", "1m"), webhookWorks)
 	webhookURL := func() string {
@@ -315,7 +316,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	sharedAddress.move(webhookAddresses[1])
 	expect(apply(runHeadgate("webhook", "install", "--print", "--address", sharedAddress.Addr().String())),
 		`^secret\S+ created\nvalidating\S+ created\n$`)
-	expect(runHeadgate("webhook", "status", "--wait", "1m"), `failurePolicy Ignore.*it answers the API server\n$`)
+	expect(runHeadgate("webhook", "status", "--wait", "1m"), `failurePolicy Ignore.*the API server can reach the webhook\n$`)
 
 	expect(runHeadgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), webhookWorks)
 	expect(runHeadgate("webhook", "install", "--address", newFakeVIP(t, "").Addr().String(), "--wait", "0s"),
