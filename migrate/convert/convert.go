@@ -208,13 +208,24 @@ func (m *migration) noProductError() error {
 	for _, p := range m.Options.Products {
 		names = append(names, p.Name)
 	}
-	text := "the input has nothing of " + strings.Join(names, ", ")
+	text := "found no product to convert in the input; looked for " + strings.Join(names, ", ")
+	if m.hasGatewayAPIObjects() {
+		text += "\nstandard Gateway API routes need no conversion: set gatewayClassName of their Gateway to " + m.GatewayClass +
+			", and check the manifests with 'headgate lint'"
+	}
 	// The findings may explain why nothing was recognized.
 	all := slices.Concat(m.in.Findings, m.Findings)
 	for _, f := range all[:min(len(all), 5)] {
 		text += "\n" + report.Printable(f.Subject+": "+f.Message)
 	}
 	return errors.New(text)
+}
+
+func (m *migration) hasGatewayAPIObjects() bool {
+	isStandard := func(o *framework.Object) bool { return o.Group == snapshot.GatewayGroup }
+	return slices.ContainsFunc(append(framework.RouteKinds(), "Gateway"), func(kind string) bool {
+		return slices.ContainsFunc(m.in.Objects(kind), isStandard)
+	})
 }
 
 func (m *migration) summarize() {

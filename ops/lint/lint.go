@@ -193,8 +193,9 @@ func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 				r.Objects++
 				r.judged = append(r.judged, problem.ObjectOf(name, m))
 			} else {
-				r.Notes = append(r.Notes, fmt.Sprintf("%s is not judged, because it is meant for another controller; "+
-					"name the classes of headgate with --ingress-class and --gateway-class", problem.ObjectOf(name, m)))
+				r.Notes = append(r.Notes, fmt.Sprintf("%s was not checked, because it belongs to another controller; "+
+					"to check it, pass its class with --ingress-class or --gateway-class; "+
+					"if the files define that class, pass the class's controller with --set controllerNames=NAME instead", problem.ObjectOf(name, m)))
 			}
 		}
 	}
