@@ -57,11 +57,11 @@ func callVIPProcess[T any](ctx context.Context, socketPath string, r socket.Requ
 	}
 	process.Name = "process that gossips"
 	if refused.Status == http.StatusNotFound {
-		return result, process.Unreachable(errors.New("the process there does not gossip: configure gossip, and restart it"))
+		return result, process.Unreachable(errors.New("gossip is off in that process: configure gossip, and restart the process"))
 	}
 	// A failed rotation responds with JSON too.
 	if json.Unmarshal(refused.Body, &result) != nil {
-		return result, process.Unreachable(fmt.Errorf("status %d and no answer of ours", refused.Status))
+		return result, process.Unreachable(fmt.Errorf("unexpected response with status %d", refused.Status))
 	}
 	return result, nil
 }

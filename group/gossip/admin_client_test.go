@@ -78,7 +78,7 @@ func TestAdminClientReportsUnreachableProcess(t *testing.T) {
 	// A process that does not gossip has an admin socket too, but responds to these paths with 404.
 	socketPath := serveAdmin(t, http.NotFoundHandler())
 	_, err = RequestRotation(t.Context(), socketPath)
-	if !errors.Is(err, socket.ErrUnreachable) || !strings.Contains(err.Error(), "does not gossip") {
+	if !errors.Is(err, socket.ErrUnreachable) || !strings.Contains(err.Error(), "gossip is off") {
 		t.Errorf("a process without gossip: %v", err)
 	}
 }

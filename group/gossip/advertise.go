@@ -32,7 +32,8 @@ func (g *Gossip) chooseAddress(ctx context.Context, port uint16) error {
 	default:
 		found := g.findSource(ctx)
 		if found.quality == noSource {
-			return fmt.Errorf("bind %s: no member shows which address of this host the others reach: write the address instead", g.cfg.Bind)
+			return fmt.Errorf("bind %s: cannot determine the address at which the other members reach this host: bind to that address instead",
+				g.cfg.Bind)
 		}
 		g.address, g.addressQuality = netip.AddrPortFrom(found.ip, port), found.quality
 	}

@@ -59,7 +59,7 @@ func (g *Gossip) suspectClash(address netip.AddrPort) {
 		g.clash.address = address.String()
 		if g.age() < newProcessAge {
 			g.clash.refusesToServe = true
-			g.clash.message = fmt.Sprintf("the host at %s bears the name %s already, or did until now: asking it", address, g.cfg.Host)
+			g.clash.message = fmt.Sprintf("the host at %s has, or recently had, the same name %s: checking with that host", address, g.cfg.Host)
 		}
 	}
 	g.mu.Unlock()
@@ -70,11 +70,12 @@ func (g *Gossip) suspectClash(address netip.AddrPort) {
 // The other process must have proven that it knows the group's shared secret.
 func (g *Gossip) resolveNameClash(theirs clashParty) {
 	ours := clashParty{instance: g.instance, age: g.age(), refusesToServe: g.refusesToServe()}
-	message := fmt.Sprintf("the host at %s bears the name %s, too, and is older: this host does not serve; give it a name of its own",
+	message := fmt.Sprintf("the host at %s also has the name %s, and started earlier, so this host does not serve; "+
+		"give this host a unique name",
 		theirs.address, g.cfg.Host)
 	lost := losesClash(ours, theirs)
 	if !lost {
-		message = fmt.Sprintf("the host at %s bears the name of this one, %s, and is younger: it does not serve; give it a name of its own",
+		message = fmt.Sprintf("the host at %s also has the name %s, and started later, so that host does not serve; give that host a unique name",
 			theirs.address, g.cfg.Host)
 	}
 	g.mu.Lock()

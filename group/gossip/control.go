@@ -124,16 +124,16 @@ func (g *Gossip) authenticate(clientAddress string, client greeting, clientKnows
 	switch {
 	case client.Cluster != server.Cluster:
 		server.Verdict = otherCluster
-		g.conditions.record(OtherCluster, clientAddress, fmt.Sprintf("host %q says that its group is %q, and ours is %q: "+
+		g.conditions.record(OtherCluster, clientAddress, fmt.Sprintf("host %q is in the group %q, but this host is in %q: "+
 			"write the same gossip.group, or keep the groups apart", client.Host, client.Cluster, server.Cluster))
 	case server.RetiredAt != "":
 		server.Verdict = keyWasRetired
-		g.conditions.record(RetiredKey, clientAddress, fmt.Sprintf("host %q comes with the key %s, which was retired at %s while it was away: "+
-			"copy the keyring of a host to it, as its secret file", client.Host, client.KeyID, server.RetiredAt))
+		g.conditions.record(RetiredKey, clientAddress, fmt.Sprintf("host %q uses the key %s, which was retired at %s while that host was away: "+
+			"copy the keyring of another host to its gossip.keyFile", client.Host, client.KeyID, server.RetiredAt))
 	case !accepted || !clientKnowsSecret(secret):
 		server.Verdict = unknownKey
-		g.conditions.record(WrongKey, clientAddress, fmt.Sprintf("host %q says that its key is %s, and ours is %s: "+
-			"give all hosts the same secret", client.Host, client.KeyID, server.KeyID))
+		g.conditions.record(WrongKey, clientAddress, fmt.Sprintf("host %q has the key %s, but this host has %s: give all hosts the same secret",
+			client.Host, client.KeyID, server.KeyID))
 	default:
 		server.Verdict = welcome
 		g.conditions.clear(clientAddress, OtherCluster, RetiredKey, WrongKey)

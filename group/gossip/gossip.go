@@ -101,7 +101,7 @@ func (c Config) validate() error {
 	case !hasSecretSource || slices.ContainsFunc(c.Secrets, Secret.IsZero):
 		return errors.New("no secret: write one with 'headgate gossip genkey'")
 	case len(c.Secrets) > maxSecrets:
-		return fmt.Errorf("%d secrets: at most %d", len(c.Secrets), maxSecrets)
+		return fmt.Errorf("there are %d secrets, but the limit is %d", len(c.Secrets), maxSecrets)
 	case c.JoinInterval < 100*time.Millisecond || c.JoinInterval > 10*time.Minute:
 		return fmt.Errorf("join interval %v: write 100ms to 10m", c.JoinInterval)
 	case c.MTU < 1280 || c.MTU > 9216:
@@ -349,7 +349,7 @@ const MaxMeta = 180
 // only the last value may arrive.
 func (g *Gossip) SetMeta(meta []byte) error {
 	if len(meta) > MaxMeta {
-		return fmt.Errorf("gossip: metadata of %d bytes: at most %d", len(meta), MaxMeta)
+		return fmt.Errorf("gossip: the metadata has %d bytes, but the limit is %d", len(meta), MaxMeta)
 	}
 	meta = slices.Clone(meta)
 	g.meta.Store(&meta)

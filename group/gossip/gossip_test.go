@@ -272,7 +272,7 @@ func TestInvalidConfigurationsAreRejected(t *testing.T) {
 		"MTU 100: write 1280 to 9216":           func(c *Config) { c.MTU = 100 },
 		`member "a:b:c:d"`:                      func(c *Config) { c.Peers = []string{"a:b:c:d"} },
 		"this host does not have the address":   func(c *Config) { c.Bind = netip.MustParseAddrPort("192.0.2.9:0") },
-		"no member shows which address of this": func(c *Config) { c.Bind = netip.MustParseAddrPort("0.0.0.0:0") },
+		"cannot determine the address at which": func(c *Config) { c.Bind = netip.MustParseAddrPort("0.0.0.0:0") },
 	} {
 		cfg := good
 		makeInvalid(&cfg)
@@ -311,10 +311,10 @@ func TestKeyOrGroupMismatchIsReportedOnBothHosts(t *testing.T) {
 		wantOnA string
 		wantOnB string
 	}{
-		{"wrong key", hostSpec{name: "b", secret: NewSecret()}, WrongKey, `host "b" says that its key is`, `host "a" says that its key is`},
+		{"wrong key", hostSpec{name: "b", secret: NewSecret()}, WrongKey, `host "b" has the key`, `host "a" has the key`},
 		{
 			"other cluster", hostSpec{"b", secret, func(c *Config) { c.Cluster = "elsewhere" }}, OtherCluster,
-			`host "b" says that its group is "elsewhere", and ours is "test"`, `host "a" says that its group is "test", and ours is "elsewhere"`,
+			`host "b" is in the group "elsewhere", but this host is in "test"`, `host "a" is in the group "test", but this host is in "elsewhere"`,
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -348,7 +348,7 @@ func TestForeignMemberlistTrafficIsReported(t *testing.T) {
 		{hostSpec{name: "b", secret: NewSecret()}, WrongKey, "cannot be decrypted"},
 		{
 			hostSpec{"c", secret, func(c *Config) { c.Cluster = "elsewhere" }}, OtherCluster,
-			`gossip of the group "elsewhere" comes to this one, which is "test"`,
+			`gossip of the group "elsewhere" arrives at this host, which is in the group "test"`,
 		},
 	} {
 		sender := startHost(t, c.other)
@@ -396,10 +396,10 @@ func TestNewcomerWithDuplicateNameRefusesToServe(t *testing.T) {
 			}
 			newcomer := startHost(t, hostSpec{name: "a", secret: secret}, firstContact)
 			netns.Eventually(t, waitTimeout, "the newcomer refuses", func() bool {
-				return strings.Contains(newcomer.NameClashMessage(), "is older: this host does not serve")
+				return strings.Contains(newcomer.NameClashMessage(), "started earlier, so this host does not serve")
 			})
 			netns.Eventually(t, waitTimeout, "the original host reports the clash", func() bool {
-				return original.hasCondition(NameClash, "is younger")
+				return original.hasCondition(NameClash, "started later")
 			})
 			if original.NameClashMessage() != "" {
 				t.Errorf("the original host refuses to serve: %s", original.NameClashMessage())

@@ -168,11 +168,12 @@ func (g *Gossip) recordRefusal(peer string, peerGreeting greeting) {
 	switch peerGreeting.Verdict {
 	case otherCluster:
 		g.conditions.record(OtherCluster, peer,
-			fmt.Sprintf("host %q says that its group is %q, and ours is %q: write the same gossip.group, or remove it from gossip.members",
+			fmt.Sprintf("host %q is in the group %q, but this host is in %q: write the same gossip.group, or remove that host from gossip.members",
 				peerGreeting.Host, peerGreeting.Cluster, g.cfg.Cluster))
 	case keyWasRetired:
 		g.conditions.record(RetiredKey, peer,
-			fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file",
+			fmt.Sprintf("host %q reports that this host's key %s was retired at %s, while this host was away: "+
+				"copy that host's keyring to gossip.keyFile here",
 				peerGreeting.Host, localKeys.Secrets[0].ID(), peerGreeting.RetiredAt))
 	case unknownKey:
 		// The peer does not know our key. The ID of the peer's own key shows why:
@@ -187,13 +188,14 @@ func (g *Gossip) recordRefusal(peer string, peerGreeting greeting) {
 		}
 		if at, retired := localKeys.retiredAt(peerGreeting.KeyID); retired {
 			g.conditions.record(RetiredKey, peer,
-				fmt.Sprintf("host %q still has the key %s, which was retired at %s: copy our keyring to it, as its secret file",
+				fmt.Sprintf("host %q still has the key %s, which was retired at %s: copy this host's keyring to gossip.keyFile on that host",
 					peerGreeting.Host, peerGreeting.KeyID, at.UTC().Format(time.RFC3339)))
 			return
 		}
-		g.conditions.record(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: give all hosts the same secret",
+		g.conditions.record(WrongKey, peer, fmt.Sprintf("host %q has the key %s, but this host has %s: give all hosts the same secret",
 			peerGreeting.Host, peerGreeting.KeyID, localKeys.Secrets[0].ID()))
 	default:
-		g.conditions.record(JoinFailed, peer, fmt.Sprintf("host %q gives no verdict that this version knows", peerGreeting.Host))
+		g.conditions.record(JoinFailed, peer, fmt.Sprintf("host %q sent a response that this version of headgate does not understand",
+			peerGreeting.Host))
 	}
 }

@@ -115,10 +115,10 @@ func TestHostsThatMissAKeyRotation(t *testing.T) {
 	late.stop()
 	late = startHost(t, hostSpec{name: "late", secret: secret}, a)
 	netns.Eventually(t, waitTimeout, "the late host reports its retired key", func() bool {
-		return late.hasCondition(RetiredKey, `host "a" says that our key `+secret.ID()+" was retired at ")
+		return late.hasCondition(RetiredKey, `host "a" reports that this host's key `+secret.ID()+" was retired at ")
 	})
 	netns.Eventually(t, waitTimeout, "a reports the retired key", func() bool {
-		return a.hasCondition(RetiredKey, `host "late" comes with the key `+secret.ID())
+		return a.hasCondition(RetiredKey, `host "late" uses the key `+secret.ID())
 	})
 	if late.memberNames() != "late" {
 		t.Errorf("let in with a retired key: %s", late.memberNames())

@@ -76,7 +76,7 @@ func parseKeyring(text string) (keyring, error) {
 	case len(k.Secrets) == 0:
 		return keyring{}, errors.New("it holds no secret: write one with 'headgate gossip genkey'")
 	case len(k.Secrets) > maxSecrets:
-		return keyring{}, fmt.Errorf("it holds %d secrets: at most %d", len(k.Secrets), maxSecrets)
+		return keyring{}, fmt.Errorf("it holds %d secrets, but the limit is %d", len(k.Secrets), maxSecrets)
 	}
 	return k, nil
 }
@@ -86,7 +86,7 @@ func (k *keyring) parseLine(words []string) error {
 	case words[0] == "turn" && len(words) == 2:
 		turn, err := strconv.ParseUint(words[1], 10, 63) // at most 63 bits, so that incrementing it cannot overflow
 		if err != nil {
-			return errors.New("no number after turn")
+			return errors.New("the word turn must be followed by a number")
 		}
 		k.Turn = turn
 		return nil
@@ -96,12 +96,12 @@ func (k *keyring) parseLine(words []string) error {
 	case words[0] == "retired" && len(words) == 3 && validID(words[1]):
 		at, err := time.Parse(time.RFC3339, words[2])
 		if err != nil {
-			return errors.New("no time: write it as 2006-01-02T15:04:05Z")
+			return errors.New("the time is invalid: write it as 2006-01-02T15:04:05Z")
 		}
 		k.retire(words[1], at)
 		return nil
 	case len(words) > 1:
-		return errors.New("neither a secret nor a note of the daemon")
+		return errors.New("the line is neither a secret nor an entry that the daemon writes")
 	}
 	s, err := ParseSecret(words[0])
 	if err != nil {

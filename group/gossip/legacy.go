@@ -88,7 +88,7 @@ func beginLegacy(conn net.Conn) ([]byte, error) {
 	}
 	random := make([]byte, randomBytes)
 	if _, err := io.ReadFull(conn, random); err != nil {
-		return nil, fmt.Errorf("read what only a headgate sends: %w", err)
+		return nil, fmt.Errorf("read the start of headgate's handshake: %w", err)
 	}
 	if bytes.HasPrefix(random, []byte(tlsMarker)) {
 		return nil, errSupportsTLS
@@ -172,7 +172,7 @@ func writeFrame(w io.Writer, e envelope) error {
 		return fmt.Errorf("encode: %w", err)
 	}
 	if len(b) > maxFrameBytes {
-		return fmt.Errorf("a frame of %d bytes", len(b))
+		return fmt.Errorf("a frame of %d bytes is too large", len(b))
 	}
 	frame := binary.BigEndian.AppendUint16(nil, uint16(len(b)))
 	frame = append(frame, b...)
@@ -189,7 +189,7 @@ func readFrame(r io.Reader) (envelope, error) {
 	}
 	length := int(binary.BigEndian.Uint16(head[:]))
 	if length > maxFrameBytes {
-		return envelope{}, fmt.Errorf("a frame of %d bytes", length)
+		return envelope{}, fmt.Errorf("a frame of %d bytes is too large", length)
 	}
 	b := make([]byte, length)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -201,7 +201,7 @@ func readFrame(r io.Reader) (envelope, error) {
 func parseEnvelope(b []byte) (envelope, error) {
 	var e envelope
 	if err := json.Unmarshal(b, &e); err != nil {
-		return envelope{}, errors.New("no frame of ours")
+		return envelope{}, errors.New("the data is not a headgate frame")
 	}
 	return e, e.Greeting.validate()
 }
@@ -254,7 +254,7 @@ func (s sealer) open(direction byte, e envelope, content any) error {
 	}
 	plain, err := s.aead.Open(nil, s.nonce(direction), e.Sealed, additionalData)
 	if err != nil {
-		return errors.New("what is sealed is not authentic")
+		return errors.New("the encrypted message fails authentication")
 	}
 	if err := json.Unmarshal(plain, content); err != nil {
 		return fmt.Errorf("decode: %w", err)

@@ -66,7 +66,7 @@ func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 	addOutcomes, failed := g.sendToOtherMembers(ctx, request{Op: opAdd, Secret: newSecret.Reveal()})
 	if failed {
 		rotation.Hosts = addOutcomes
-		err := fmt.Errorf("%w: an edge host could not take the new key, so it was taken back everywhere", ErrRotation)
+		err := fmt.Errorf("%w: an edge host could not take the new key, so the key was removed from all hosts again", ErrRotation)
 		return rotation, errors.Join(err, g.withdrawKey(ctx, newSecret.ID()))
 	}
 	if err := g.updateKeyring(func(k keyring) (keyring, error) { return useKey(k, newSecret.ID(), time.Now()) }); err != nil {
@@ -96,7 +96,7 @@ func (g *Gossip) checkCanRotate(ring keyring) error {
 	case g.refusesToServe():
 		return fmt.Errorf("%w: %s", ErrRotation, g.NameClashMessage())
 	case len(ring.Secrets) > 1:
-		return fmt.Errorf("%w: the rotation before is not finished (%d keys are accepted): finish it first", ErrRotation, len(ring.Secrets))
+		return fmt.Errorf("%w: the previous rotation is not finished (%d keys are accepted): finish it first", ErrRotation, len(ring.Secrets))
 	}
 	return nil
 }
@@ -122,7 +122,8 @@ func (g *Gossip) FinishRotation(ctx context.Context) (Rotation, error) {
 	}
 	rotation, err := g.retireOldKeys(ctx, rotation)
 	for _, outcome := range g.absentPeerOutcomes(ctx) {
-		outcome.Message = "away: it is refused until it gets the keyring of a host as its secret file, unless it had the new key already"
+		outcome.Message = "away: unless it already has the new key, " +
+			"it is refused until you copy the keyring of another host to its gossip.keyFile"
 		rotation.Hosts = append(rotation.Hosts, outcome)
 	}
 	return rotation, err
@@ -130,7 +131,7 @@ func (g *Gossip) FinishRotation(ctx context.Context) (Rotation, error) {
 
 func (g *Gossip) retireOldKeys(ctx context.Context, rotation Rotation) (Rotation, error) {
 	outcomes, failed := g.sendToOtherMembers(ctx, request{Op: opRetire, ID: rotation.New})
-	localOutcome := Outcome{Host: g.cfg.Host, OK: true, Message: "accepts the new key alone"}
+	localOutcome := Outcome{Host: g.cfg.Host, OK: true, Message: "accepts only the new key"}
 	if err := g.updateKeyring(func(k keyring) (keyring, error) { return retireOtherKeys(k, rotation.New, time.Now()) }); err != nil {
 		localOutcome = Outcome{Host: g.cfg.Host, Message: err.Error()}
 		failed = true
@@ -180,7 +181,7 @@ func successMessage(op operation) string {
 	case opUse:
 		return "uses the new key"
 	case opRetire:
-		return "accepts the new key alone"
+		return "accepts only the new key"
 	case opForget:
 		return "has forgotten the new key"
 	default:
@@ -192,7 +193,7 @@ func (g *Gossip) absentPeerOutcomes(ctx context.Context) []Outcome {
 	var outcomes []Outcome
 	for _, address := range g.missingPeers(ctx) {
 		outcomes = append(outcomes, Outcome{
-			Host: address.String(), Message: "away: it fetches the new key when it comes back, until 'headgate gossip rotate-key --finish'",
+			Host: address.String(), Message: "away: it fetches the new key if it comes back before you run 'headgate gossip rotate-key --finish'",
 		})
 	}
 	return outcomes
@@ -231,7 +232,7 @@ func acceptKey(k keyring, s Secret) (keyring, error) {
 	case slices.Contains(k.Secrets, s):
 		return k, nil
 	case len(k.Secrets) > 1:
-		return k, fmt.Errorf("the rotation before is not finished here (%d keys are accepted)", len(k.Secrets))
+		return k, fmt.Errorf("the previous rotation is not finished here (%d keys are accepted)", len(k.Secrets))
 	}
 	// withSecrets records the keys that it removes as retired at the given time. Here it removes none, so the time is not used.
 	return k.withSecrets(append(slices.Clone(k.Secrets), s), time.Time{}), nil

@@ -114,7 +114,8 @@ func (t *transport) describeForeignLabel(label string) string {
 	if label == "" {
 		return "a packet without a group name arrived at the gossip port: its sender is not headgate"
 	}
-	return fmt.Sprintf("gossip of the group %q comes to this one, which is %q: write the same gossip.group, or keep the groups apart",
+	return fmt.Sprintf("gossip of the group %q arrives at this host, which is in the group %q: "+
+		"write the same gossip.group, or keep the groups apart",
 		label, t.label)
 }
 

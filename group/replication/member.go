@@ -140,7 +140,7 @@ func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (ne
 	if len(resp.Body) > 0 {
 		const hostsSharingCounts = 2 // this host and the member
 		if err := r.cfg.Proxy.PutRecords(ctx, resp.Body, hostsSharingCounts); err != nil {
-			return "", fmt.Errorf("the proxy of this host does not take its counts: %w", err)
+			return "", fmt.Errorf("the proxy of this host does not accept that host's counters: %w", err)
 		}
 	}
 	return resp.Head.Next, nil
