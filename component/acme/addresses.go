@@ -44,7 +44,7 @@ func (m *Manager) lookUp(ctx context.Context, name string, gatewayAddresses []ne
 	isForeign := func(a netip.Addr) bool { return !slices.Contains(gatewayAddresses, a) }
 	if i := slices.IndexFunc(found, isForeign); i >= 0 {
 		answer.pointsHere = false
-		answer.hint = fmt.Sprintf("the name leads to %s, which this gateway does not have", found[i])
+		answer.hint = fmt.Sprintf("the name resolves to %s, which is not an address of this gateway", found[i])
 	}
 	return answer, nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 type managedInput struct {
-	Name string `path:"name" doc:"The hostname, as the list has it."`
+	Name string `path:"name" doc:"The hostname, as shown in the list of certificates."`
 }
 
 type renewAllInput struct {
@@ -91,7 +91,7 @@ func (m *Manager) handleRevoke(ctx context.Context, in revokeInput) (vipclient.D
 	if err := m.Revoke(ctx, in.Name, reason); err != nil {
 		return vipclient.Done{}, apiError(err)
 	}
-	return vipclient.Done{Message: "the certificate of " + in.Name + " is revoked, and is served until the next one is there"}, nil
+	return vipclient.Done{Message: "the certificate of " + in.Name + " is revoked, but is served until its replacement has been issued"}, nil
 }
 
 func apiError(err error) error {

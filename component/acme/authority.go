@@ -166,7 +166,8 @@ func (a *authority) probe(ctx context.Context) (time.Time, error) {
 	request.Header.Set("User-Agent", a.UserAgent)
 	response, err := a.HTTPClient.Do(request)
 	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
-		return time.Time{}, fmt.Errorf("the certificate of the CA %s is not trusted; write its root into acme.caFile", a.Directory)
+		return time.Time{}, fmt.Errorf("the certificate of the CA %s is not trusted; set acme.caFile to a file with its root certificate",
+			a.Directory)
 	} else if err != nil {
 		return time.Time{}, fmt.Errorf("the CA %s does not answer: %w", a.Directory, innermost(err))
 	}

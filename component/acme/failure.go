@@ -178,9 +178,10 @@ func (f failure) suggestedFix() string {
 			return ""
 		}
 		fixByChallenge := map[config.Challenge]string{
-			config.HTTP01:    "let all addresses of the name in public DNS lead to port 80 of this gateway",
-			config.TLSALPN01: "let all addresses of the name in public DNS lead to port 443 of this gateway, with nothing between that ends TLS",
-			config.DNS01:     "check that public DNS delegates the zone to the servers that got the TXT record",
+			config.HTTP01: "make sure that port 80 on every public DNS address of the name leads to this gateway",
+			config.TLSALPN01: "make sure that port 443 on every public DNS address of the name leads to this gateway, " +
+				"and that no proxy in between terminates TLS",
+			config.DNS01: "check that public DNS delegates the zone to the servers that got the TXT record",
 		}
 		return fixByChallenge[f.challenge]
 	}

@@ -50,7 +50,7 @@ type groupResponse struct {
 func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var req request
 	if err := json.NewDecoder(io.LimitReader(r.Body, gossip.MaxQueryBytes)).Decode(&req); err != nil {
-		http.Error(w, "it is not a request of ACME", http.StatusBadRequest)
+		http.Error(w, "the body is not a valid ACME request", http.StatusBadRequest)
 		return
 	}
 	socket.WriteJSON(w, http.StatusOK, m.handleRequest(r.Context(), req))

@@ -142,7 +142,7 @@ func checkImport(pair pki.Pair, now time.Time) error {
 		return errors.New("the certificate is not made for a TLS server; import one with the extended key usage serverAuth")
 	case !slices.ContainsFunc(leaf.DNSNames, isStorableName):
 		return errors.New("the certificate has no hostname in lower case among its subject alternative names; " +
-			"import one that has, or serve this one from a Secret")
+			"import a certificate that has one, or serve this one from a Secret")
 	case len(leaf.DNSNames) > maxImportedNames:
 		return fmt.Errorf("the certificate has %d names, and at most %d can be imported; serve it from a Secret",
 			len(leaf.DNSNames), maxImportedNames)
@@ -217,7 +217,7 @@ func (m *Manager) renewalNote(r *replica.Record) string {
 	isWanted := slices.ContainsFunc(m.wanted, func(o claim.Order) bool { return string(o.Name) == r.Name })
 	switch {
 	case isWanted:
-		return "ACME replaces it from " + renewalTime(r).UTC().Format(time.DateOnly)
+		return "ACME will replace it on or after " + renewalTime(r).UTC().Format(time.DateOnly)
 	case model.HostName(r.Name).Wildcard() && !slices.Contains(m.cfg.Wildcards, r.Name):
 		return "it is not renewed, because acme.wildcards does not list it"
 	}

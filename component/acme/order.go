@@ -33,7 +33,7 @@ func (m *Manager) timeoutOf(name string) time.Duration {
 	return orderTimeout
 }
 
-var errLockedByOther = errors.New("another edge host orders it")
+var errLockedByOther = errors.New("another edge host is ordering the certificate")
 
 func (m *Manager) checkOwnLock(r *replica.Record) error {
 	if r.State.LockHolder != m.cfg.Host {

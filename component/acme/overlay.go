@@ -154,7 +154,7 @@ func (m *Manager) findProblems() (found []problem.Problem) {
 		p.Message = "there is no certificate for " + r.Name + ": " + why
 		if r.Leaf() != nil {
 			p.Reason = problem.CertificateNotRenewed
-			p.Message = "the certificate for " + r.Name + " ends on " + formatTime(r.Leaf().NotAfter) + " and is not renewed: " + why
+			p.Message = "the certificate for " + r.Name + " expires on " + formatTime(r.Leaf().NotAfter) + " and is not renewed: " + why
 		}
 		found = append(found, p)
 	}

@@ -17,7 +17,7 @@ func TestTheErrorOfAStalledChallengeIsShown(t *testing.T) {
 		env.setValidation(stalls, otherAddress, shop)
 		env.requestNames("a", shop)
 		env.advance(15 * time.Second)
-		env.wantState(shop, Failing, `the CA says "connection refused"`, "leads to "+otherAddress, "port 80")
+		env.wantState(shop, Failing, `the CA says "connection refused"`, "resolves to "+otherAddress, "port 80")
 	})
 }
 

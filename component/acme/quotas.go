@@ -107,7 +107,7 @@ func (q namespaceQuota) denyReason(c candidate) string {
 	if used.atLeastAsGood(c.prospect) < q.limit && total < 2*q.limit {
 		return ""
 	}
-	return fmt.Sprintf("namespace %s has ordered its %d new names of three hours; "+
+	return fmt.Sprintf("namespace %s has reached its limit of %d new hostnames in three hours; "+
 		"wait, or ask the administrator to raise acme.ordersPerNamespace", c.namespace, q.limit)
 }
 

@@ -152,7 +152,7 @@ func (m *Manager) Revoke(ctx context.Context, name string, reason int) error {
 			"and revoke it with the program that has ordered it")
 	}
 	if r.Issued.CA != m.cfg.Directory() {
-		return fmt.Errorf("the certificate is from %s; set acme.ca to that first", r.Issued.CA)
+		return fmt.Errorf("the certificate is from %s; set acme.ca to that CA first", r.Issued.CA)
 	}
 	if !m.ca.rootsLoaded.Load() {
 		return errNoRoots

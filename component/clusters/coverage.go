@@ -120,7 +120,7 @@ func (c coverage) servicesBrokenBy(proposed []*snapshot.Cluster) []string {
 }
 
 func (c coverage) outageReason(clusters []*snapshot.Cluster, servicePort *reach.Backend) string {
-	why := "no cluster with a weight lists its namespace"
+	why := "none of the clusters that get traffic lists its namespace"
 	for _, cluster := range clusters {
 		if namespace := servicePort.Service.Namespace; !cluster.Covers(namespace) || !cluster.ShareIn(namespace).InUse() {
 			continue

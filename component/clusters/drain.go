@@ -194,7 +194,7 @@ func summarizeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration
 			h.Left = append(h.Left, fmt.Sprintf("open requests and connections: %d", h.Connections))
 		}
 		if h.KernelConnections > 0 {
-			h.Left = append(h.Left, fmt.Sprintf("connections in the kernel: %d, of %s", h.KernelConnections, firstFew(h.KernelServices)))
+			h.Left = append(h.Left, fmt.Sprintf("connections in the kernel: %d, to %s", h.KernelConnections, firstFew(h.KernelServices)))
 		}
 		if happenedWithin(h.LastSession, sessionIdle) {
 			h.Left = append(h.Left, fmt.Sprintf("requests of sticky sessions in the last %s", sessionIdle))

@@ -30,7 +30,7 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 
 		"idle keepalive connections, which end after upstreamKeepAlive.timeout": {IdleConnections: 1},
 
-		"connections in the kernel: 1, of dns/resolver (udp)": {KernelConnections: 1, KernelServices: []string{"dns/resolver (udp)"}},
+		"connections in the kernel: 1, to dns/resolver (udp)": {KernelConnections: 1, KernelServices: []string{"dns/resolver (udp)"}},
 	} {
 		d := summarizeDrain("blue", []HostDrain{host, {}}, time.Minute)
 		got := strings.Join(d.Hosts[0].Left, "; ")

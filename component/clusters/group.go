@@ -195,7 +195,7 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 		return err
 	}
 	if text, err := json.Marshal(next); err != nil || len(text) > group.MaxBodyBytes { // the record must fit into one message
-		return api.Errorf(http.StatusConflict, "too many namespaces have shares of their own: shift all traffic, or reset some namespaces")
+		return api.Errorf(http.StatusConflict, "too many namespaces have their own traffic shares: shift all traffic, or reset some namespaces")
 	}
 	next.Version = group.NextVersion(before.Version, time.Now())
 	next.Author = m.host.Name

@@ -173,7 +173,7 @@ func TestAShiftThatWouldLoseRequestsNeedsForce(t *testing.T) {
 		want               string // a part of the error
 	}{
 		{greenOnA: "", greenOnB: greenPod, want: "shop/web (green: no ready endpoint)"},
-		{greenOnA: greenPod, greenOnB: "", want: "host b cannot follow: these Services"},
+		{greenOnA: greenPod, greenOnB: "", want: "host b cannot apply the change: these Services"},
 		{greenOnA: greenPod, greenOnB: greenPod, older: true, want: "older release"},
 		// With blue's endpoints, green also gets blue's UID, as if green's kubeconfig pointed to blue by mistake. The gateway ignores all objects
 		// of such a duplicate, so green seems to lack the Service.

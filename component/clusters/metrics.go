@@ -35,13 +35,13 @@ func metricTable() metric.Table[[]Details] {
 			"1 if the cluster has a weight, or is a standby, in any namespace.",
 			func(d Details) float64 { return metric.Bool(d.InUse) }),
 		clusterGauge("headgate_cluster_missing_services",
-			"Served Services that the cluster cannot serve, without those that stay in the primary cluster on purpose.",
+			"Services that the gateway serves but this cluster cannot, except those that are meant to stay in the primary cluster.",
 			func(d Details) float64 { return float64(len(d.Lacking())) }),
 		clusterGauge("headgate_cluster_problems",
 			"Problems that `headgate clusters` lists for the cluster, such as an API server that is down.",
 			func(d Details) float64 { return float64(len(d.Problems)) }),
 		clusterGauge("headgate_cluster_weight",
-			"The cluster's weight in the namespaces that were not shifted by themselves. It is 0 for a standby.",
+			"The cluster's weight in the namespaces that have no shares of their own. It is 0 for a standby.",
 			func(d Details) float64 { return float64(d.Weight) }),
 	}
 }

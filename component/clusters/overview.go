@@ -24,7 +24,8 @@ func (m *Manager) partners(ctx context.Context) []Partner {
 	partners := m.exchangeRecord(ctx)
 	for _, name := range slices.Sorted(maps.Keys(m.silentHosts(ctx))) {
 		if !slices.ContainsFunc(partners, func(p Partner) bool { return p.Name == name }) {
-			partners = append(partners, Partner{Name: name, Error: "it is down or cut off; it follows when it returns, if it lists the clusters"})
+			partners = append(partners, Partner{Name: name, Error: "it is down or cut off; it applies the shares when it returns, " +
+				"if its configuration lists the clusters"})
 		}
 	}
 	return partners

@@ -80,7 +80,7 @@ func (s Shift) validate(clusters []*snapshot.Cluster) error {
 	hasNewShares := len(named) > 0
 	switch {
 	case len(clusters) < 2:
-		return errors.New("there is only one cluster: add another to the key clusters of the configuration, and run `headgate reload`")
+		return errors.New("there is only one cluster: add another one under clusters in the configuration, and run `headgate reload`")
 	case s.Reset && hasNewShares, !s.Reset && !hasNewShares:
 		return errors.New("give either new shares, such as green=10, or --reset")
 	case s.Namespace != "" && len(validation.IsDNS1123Label(s.Namespace)) > 0:
@@ -211,7 +211,7 @@ func (m *Manager) whyPartnersCannotApply(ctx context.Context, r Record) string {
 	}
 	for _, result := range results {
 		if result.Err != nil {
-			return fmt.Sprintf("host %s cannot follow: %v", result.Host, result.Err)
+			return fmt.Sprintf("host %s cannot apply the change: %v", result.Host, result.Err)
 		}
 	}
 	return ""

@@ -105,8 +105,8 @@ func (*Guard) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { return 
 // Conditions returns the health condition that reports the quarantined endpoints, or an empty list if there are none.
 func Conditions(quarantined []Endpoint) (list health.List) {
 	if len(quarantined) > 0 {
-		list.Add(health.EndpointsQuarantined, "the cluster may have been rebuilt, so endpoints that other pods may have by now get no traffic "+
-			"(%d, such as %s); replace the kubeconfig, or run `headgate accept` if they are still the same pods",
+		list.Add(health.EndpointsQuarantined, "the cluster may have been rebuilt, so the old endpoints (%d, such as %s) get no traffic, "+
+			"because other pods may now have their addresses; replace the kubeconfig, or run `headgate accept` if they are still the same pods",
 			len(quarantined), quarantined[0].Address)
 	}
 	return list

@@ -55,7 +55,7 @@ func loadClientCAs(file string) (*x509.CertPool, error) {
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("metrics.remote.clientCAFile: %s has no certificate: write those of the authorities into it, as PEM", file)
+		return nil, fmt.Errorf("metrics.remote.clientCAFile: %s has no certificate: put the CA certificates into it, in PEM format", file)
 	}
 	return pool, nil
 }

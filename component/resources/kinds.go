@@ -30,7 +30,7 @@ func kinds() []kind {
 		{
 			name: "connections", alert: "HeadgateLowOnConnections",
 			lowPercent: 65, // warn before the proxy starts to reject requests, at 75 %
-			remedy:     "repair or scale out the largest user, or raise proxy.workerConnections",
+			remedy:     "repair or scale out the Service that uses the most connections, or raise proxy.workerConnections",
 		},
 		{
 			name: "file-descriptors", alert: "HeadgateLowOnFileDescriptors", lowPercent: 80, measure: (*sample).fileDescriptors,
@@ -57,7 +57,7 @@ func kinds() []kind {
 		{
 			name: "body-space", alert: "HeadgateLowOnBodySpace", unit: admin.UnitBytes,
 			lowPercent: 40, // warn early, because the uploads to one hostname reach their own limit at about 50 %
-			remedy:     "raise proxy.bodySpace, or turn off buffering for the largest user",
+			remedy:     "raise proxy.bodySpace, or turn off buffering for the hostname or namespace that uses the most space",
 		},
 		{
 			name: "shared-dict", alert: "HeadgateLowOnSharedMemory", unit: admin.UnitBytes, lowPercent: 85, measure: (*sample).sharedDicts,

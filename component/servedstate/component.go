@@ -157,7 +157,7 @@ func (monitor *Monitor) Accept() (accepted string, err error) {
 	monitor.withTracker(func(t *served.Tracker, now time.Time) { fault, err = t.Accept(now) })
 	switch fault {
 	case served.OtherCluster:
-		return "the cluster of this host is now the group's, and hosts that read another one hand over their addresses", nil
+		return "the group now uses this host's cluster; hosts that read another cluster hand over their addresses", nil
 	case served.MissingRoutes:
 		return "this host may take addresses, although it lacks most routes of its group", nil
 	default:
@@ -182,7 +182,7 @@ func Conditions(finding served.Finding) health.List {
 	case served.OutdatedShares:
 		code = health.SharesOutdated
 		description = "this host does not divide the traffic between the clusters as " + finding.Partner + " does"
-		advice = "copy the key clusters and its kubeconfigs from that host, and run `headgate reload`"
+		advice = "copy the setting clusters and its kubeconfigs from that host, and run `headgate reload`"
 	case served.MissingRoutes:
 		code = health.RoutesMissing
 		description = fmt.Sprintf("this host lacks most of the routes that %s serves", finding.Partner)

@@ -67,7 +67,7 @@ func CheckAddress(address string) error {
 		validHost = !ip.IsUnspecified()
 	}
 	if err != nil || !validPort || !validHost {
-		return fmt.Errorf("%q is no address that the API server could call: write a VIP or its DNS name with the port, such as 192.0.2.10:9443",
+		return fmt.Errorf("%q is not an address that the API server can call: write a VIP or its DNS name with the port, such as 192.0.2.10:9443",
 			address)
 	}
 	return nil

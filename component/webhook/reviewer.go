@@ -23,7 +23,7 @@ const (
 var (
 	errNotSynced = errors.New("the edge host has not read the cluster yet")
 	errBusy      = errors.New("the edge host is busy")
-	errPanic     = errors.New("the check has panicked on the edge host; please report this bug")
+	errPanic     = errors.New("the check has panicked on the edge host; please report this bug as docs/compatibility.md describes")
 )
 
 // Pass is the result of one pass of the daemon's reconcile loop: the objects, the build options, and the configuration built from them.

@@ -146,7 +146,7 @@ func (s *Server) clientCAs() (*x509.CertPool, error) {
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("webhook.clientCA: %s holds no certificate: write the authorities there, in PEM", path)
+		return nil, fmt.Errorf("webhook.clientCA: %s holds no certificate: put the CA certificates into it, in PEM format", path)
 	}
 	return pool, nil
 }

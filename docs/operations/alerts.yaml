@@ -252,7 +252,7 @@ groups:
         expr: 100 * headgate_resource_used{resource="connections"} / headgate_resource_limit >= 65
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "The host is low on connections ({{ $labels.name }}). Run headgate status, then repair or scale out the largest user, or raise proxy.workerConnections."}
+        annotations: {summary: "The host is low on connections ({{ $labels.name }}). Run headgate status, then repair or scale out the Service that uses the most connections, or raise proxy.workerConnections."}
       - alert: HeadgateLowOnFileDescriptors
         expr: 100 * headgate_resource_used{resource="file-descriptors"} / headgate_resource_limit >= 80
         for: 2m
@@ -282,7 +282,7 @@ groups:
         expr: 100 * headgate_resource_used{resource="body-space"} / headgate_resource_limit >= 40
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "The host is low on body-space ({{ $labels.name }}). Run headgate status, then raise proxy.bodySpace, or turn off buffering for the largest user."}
+        annotations: {summary: "The host is low on body-space ({{ $labels.name }}). Run headgate status, then raise proxy.bodySpace, or turn off buffering for the hostname or namespace that uses the most space."}
       - alert: HeadgateLowOnSharedMemory
         expr: 100 * headgate_resource_used{resource="shared-dict"} / headgate_resource_limit >= 85
         for: 2m

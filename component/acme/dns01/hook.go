@@ -26,7 +26,7 @@ func (h hook) run(ctx context.Context, verb string, r Record) error {
 	cmd.Env = append(cmd.Env, "HEADGATE_ACME_ZONE="+r.Zone)
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("acme.dns.hook failed, and may have said why in the daemon's journal: %w", errors.Join(err, ctx.Err()))
+		return fmt.Errorf("acme.dns.hook failed (the daemon's journal may show why): %w", errors.Join(err, ctx.Err()))
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Rec
 		zone, err := l.zoneOf(ctx, name)
 		return []Record{{Zone: zone, Name: name}}, err
 	case aliasesLeft == 0:
-		return nil, fmt.Errorf("%s is behind more than %d CNAME records", name, maxCNAMEChainLength)
+		return nil, fmt.Errorf("%s leads to a chain of more than %d CNAME records", name, maxCNAMEChainLength)
 	}
 	// Keep any error for the switch below: with a wildcard CNAME, the name itself is still a usable location.
 	var atTarget []Record
@@ -91,5 +91,5 @@ func (l lookup) zoneOf(ctx context.Context, name string) (string, error) {
 			return name[start:], nil
 		}
 	}
-	return "", fmt.Errorf("%s is in no zone", name)
+	return "", fmt.Errorf("no DNS zone was found for %s", name)
 }

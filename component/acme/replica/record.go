@@ -135,7 +135,7 @@ func (r *Record) Encode() []byte {
 func Parse(text []byte) (*Record, error) {
 	r := new(Record)
 	if json.Unmarshal(text, r) != nil || r.Name == "" {
-		return nil, errors.New("it is not a record of ACME")
+		return nil, errors.New("it is not a valid ACME record")
 	}
 	return r, r.finalize()
 }
@@ -147,7 +147,7 @@ func (r *Record) finalize() error {
 	}
 	pair, err := tls.X509KeyPair(r.Issued.Chain, r.Issued.Key)
 	if err == nil && !slices.Contains(pair.Leaf.DNSNames, r.Name) {
-		err = errors.New("it is made for another name")
+		err = errors.New("it belongs to another hostname")
 	}
 	if err != nil {
 		return fmt.Errorf("the certificate of %q cannot be used: %w", r.Name, err)

@@ -86,7 +86,7 @@ func (k *Coordinator) checkRequest(request Request) error {
 	}
 	switch {
 	case len(names) == 0:
-		return api.Errorf(http.StatusConflict, "the configuration lists no clusters: add the key clusters, and run `headgate reload`")
+		return api.Errorf(http.StatusConflict, "the configuration lists no clusters: add the setting clusters, and run `headgate reload`")
 	case k.daemon.Watch == nil: // the daemon watches no cluster for its routes
 		return api.Errorf(http.StatusConflict, "the routes come from manifests on this host, and only a primary cluster can be replaced: "+
 			"to read the routes from a cluster, edit the configuration and restart headgate")
@@ -121,7 +121,8 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, request Request, cha
 		return response.HandoverNumber == previewed.handover.Number
 	})
 	if len(hostsWithoutHandover) > 0 && !request.Force {
-		return fmt.Errorf("the addresses and keys to carry over have not reached %s: try again", strings.Join(hostsWithoutHandover, ", "))
+		return fmt.Errorf("the addresses and keys from the current primary cluster have not reached %s: try again",
+			strings.Join(hostsWithoutHandover, ", "))
 	}
 	if err := k.recordHome(ctx, request.Cluster); err != nil {
 		return err
@@ -139,7 +140,7 @@ func (k *Coordinator) unreadyHosts(ctx context.Context, cluster string) (losses 
 	}
 	for _, result := range results {
 		if result.Err != nil {
-			losses = append(losses, Loss{Kind: "host", Message: fmt.Sprintf("%s could not follow: %v", result.Host, result.Err)})
+			losses = append(losses, Loss{Kind: "host", Message: fmt.Sprintf("%s could not apply the change: %v", result.Host, result.Err)})
 		}
 	}
 	return losses

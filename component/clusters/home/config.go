@@ -106,8 +106,8 @@ func reloadError(before, next *config.Config, record clusters.Record, isCurrentH
 	case isCurrentHome(nextConfiguredHome): // the configured home is right, but the chosen name now refers to a different cluster
 		return "clusters", fmt.Sprintf("the name %s belongs to the primary cluster (%s): give the other cluster a new name", chosen, homePath)
 	}
-	return "clusters", fmt.Sprintf("%s is the primary cluster, and the file names another one: move home: true to that entry; %s",
-		homeText, advice)
+	return "clusters", fmt.Sprintf("%s is the primary cluster, and the file names another one: "+
+		"move home: true to the primary cluster's entry; %s", homeText, advice)
 }
 
 func serverOf(kubeconfig string) string {

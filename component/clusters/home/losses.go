@@ -71,7 +71,7 @@ func (c *comparison) compareHosts() {
 	for _, old := range c.oldHome.result.Model.Hosts {
 		next := cmp.Or(hosts[old.Key()], &model.Host{})
 		if c.validBefore[old.Certificate] && !c.validAfter[next.Certificate] {
-			c.addLoss("certificate", "%s would have no valid certificate; it now has that of Secret %s", old.Key(), old.Certificate)
+			c.addLoss("certificate", "%s would have no valid certificate; its current certificate is from Secret %s", old.Key(), old.Certificate)
 		}
 		c.compareRoutes(old, next)
 	}

@@ -200,7 +200,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	edge.Stop()
 	edge.Start()
 	edge.Await(t, "the stored copy is served", func(s admin.Status) bool { return s.Ready && !s.Source.StoredAt.IsZero() })
-	edge.expectCommand("status", 1, "stored copy")
+	edge.expectCommand("status", 1, "a copy that was stored")
 	edge.expectCommand("clusters shift green=100", 0, "green")
 	green.Apply(t, web.At(startNamedPod(t, "green-2", "10.244.72.2")))
 	edge.awaitResponse("/cart", "green-2")

@@ -151,7 +151,7 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	began := time.Now()
 	l.apply(append(objects, ingress("away", acmeAnnotation, "away.example.com", "refused.example.com", "*.all.example.com"),
 		ingress("plain", "", "plain.example.com"))...)
-	h.awaitProblem("CertificateNotIssued", "away.example.com", "connection refused", "leads to "+l.Address(backendIP).String(), "port 80")
+	h.awaitProblem("CertificateNotIssued", "away.example.com", "connection refused", "resolves to "+l.Address(backendIP).String(), "port 80")
 	h.awaitProblem("refused.example.com", "forbidden", "write a name that this CA issues for")
 	h.awaitProblem("*.all.example.com", "acme.wildcards")
 	l.awaitResponse(h.Address, "http://away.example.com/", "200 app")

@@ -202,7 +202,7 @@ func testWrongKubeconfig(p *pair) {
 
 	// Once green has Ingresses, `headgate accept` makes it the group's cluster. Host b is then the one that reads the wrong cluster.
 	p.green.apply(siteIngresses()...)
-	product.AwaitText(p.t, "is now the group's", func() string { return p.a.Output("accept") })
+	product.AwaitText(p.t, "now uses this host's cluster", func() string { return p.a.Output("accept") })
 	p.awaitOwner(p.a, "green")
 	p.awaitDegraded(p.b, health.WrongCluster)
 }
