@@ -21,7 +21,7 @@ import (
 )
 
 // ErrForeign means that the interface already has the address, and that this package did not add it.
-var ErrForeign = errors.New("the address is there already and is not ours")
+var ErrForeign = errors.New("the address already exists, and headgate did not add it")
 
 // Address is one address on one interface.
 type Address struct {

@@ -415,7 +415,7 @@ func TestInvalidAddressesAreRejected(t *testing.T) {
 	h := newHost(t)
 	// Each key is a part of the expected error. The valid address in the same call must still be applied.
 	for want, a := range map[string]addr.Address{
-		"without an IP":     {Interface: iface},
+		"has no IP":         {Interface: iface},
 		"unicast":           {IP: netip.MustParseAddr("224.0.0.18"), Interface: iface},
 		"other hosts":       {IP: netip.MustParseAddr("::1"), Interface: iface},
 		"without %eth0":     {IP: netip.MustParseAddr("fe80::1%eth0"), Interface: iface},
@@ -432,7 +432,7 @@ func TestInvalidAddressesAreRejected(t *testing.T) {
 	}
 	twice := onEth0(vip6)
 	twice.Bits = 64
-	if err := h.set.Apply([]addr.Address{onEth0(vip6), twice}); err == nil || !strings.Contains(err.Error(), "asked for twice") {
+	if err := h.set.Apply([]addr.Address{onEth0(vip6), twice}); err == nil || !strings.Contains(err.Error(), "requested twice") {
 		t.Errorf("got %v for one address with two prefixes", err)
 	}
 	h.wantAddresses(iface, "2001:db8::10/128")

@@ -107,11 +107,11 @@ func (b *batchSocket) sendBatch(requests []*nl.NetlinkRequest, responses []respo
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("hear from the kernel: %w", err)
+			return fmt.Errorf("read the kernel's response: %w", err)
 		}
 		messages, err := syscall.ParseNetlinkMessage(b.buffer[:n])
 		if err != nil {
-			return fmt.Errorf("hear from the kernel: %w", err)
+			return fmt.Errorf("read the kernel's response: %w", err)
 		}
 		for _, m := range messages {
 			i, known := indexBySeq[m.Header.Seq]

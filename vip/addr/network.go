@@ -101,7 +101,8 @@ func (s *Set) sendPlaceholderRequest(messageType, flags int, link Link, placehol
 	})
 	results := s.batch.sendAll([]*nl.NetlinkRequest{request})
 	if err := results[0].err; err != nil {
-		return fmt.Errorf("%s on %s, which keeps the routes there when VIPs go: %w", placeholder.Addr(), link.Name, err)
+		return fmt.Errorf("add the placeholder address %s to %s, which keeps its routes when VIPs are removed: %w",
+			placeholder.Addr(), link.Name, err)
 	}
 	return nil
 }
@@ -179,7 +180,7 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 	// outside the subnet of the VIP, which for a /32 means all requests.
 	arpIgnore := arpIgnoreRule(iface)
 	if arpIgnore.hasStricterValue() {
-		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it answers nobody who asks for it",
+		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it does not answer ARP requests for that address",
 			iface, vip, sysctlKey(arpIgnore.path)), nil
 	}
 	if foreign.hasRoutableIPv4(link.Index) {

@@ -33,7 +33,7 @@ func (s *Set) resolveAll(desired []Address, existing kernelListing) ([]resolvedA
 		}
 		key := addressKey{linkIndex: target.linkIndex, ip: target.IP}
 		if bits, duplicate := seenBits[key]; err == nil && duplicate {
-			err = fmt.Errorf("address %s on %s is asked for twice (prefix lengths %d and %d): leave one out",
+			err = fmt.Errorf("address %s on %s is requested twice (prefix lengths %d and %d): leave one out",
 				target.IP, target.Interface, bits, target.Bits)
 		}
 		if err != nil {
@@ -65,9 +65,9 @@ func normalize(a Address) (Address, error) {
 	a.IP = a.IP.Unmap()
 	switch {
 	case !a.IP.IsValid():
-		return a, errors.New("an address without an IP was asked for")
+		return a, errors.New("a requested address has no IP")
 	case a.IP.Zone() != "":
-		return a, fmt.Errorf("address %s: name the interface apart from the address, without %%%s", a.IP, a.IP.Zone())
+		return a, fmt.Errorf("address %s: name the interface separately, and write the address without %%%s", a.IP, a.IP.Zone())
 	case a.IP.IsUnspecified() || a.IP.IsMulticast() || a.IP.IsLoopback():
 		return a, fmt.Errorf("address %s: a VIP is a unicast address that other hosts can reach", a.IP)
 	case a.Bits < 0 || a.Bits > a.IP.BitLen():

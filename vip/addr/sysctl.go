@@ -83,14 +83,14 @@ const confDir, globalConfDir = "net/ipv4/conf/", "net/ipv4/conf/all/"
 func arpIgnoreRule(iface string) sysctlRule {
 	return sysctlRule{
 		path: confDir + iface + "/arp_ignore", globalPath: globalConfDir + "arp_ignore", want: "1", acceptable: []string{"1", "2"},
-		consequence: "else hosts answer ARP for a VIP that is not theirs",
+		consequence: "otherwise hosts answer ARP for a VIP that they do not own",
 	}
 }
 
 func arpAnnounceRule(iface string) sysctlRule {
 	return sysctlRule{
 		path: confDir + iface + "/arp_announce", globalPath: globalConfDir + "arp_announce", want: "2", acceptable: []string{"2"},
-		consequence: "else a VIP becomes the sender of ARP requests",
+		consequence: "otherwise a VIP becomes the sender of ARP requests",
 	}
 }
 
@@ -128,15 +128,15 @@ func sysctlRules(iface string) []sysctlRule {
 		arpAnnounceRule(iface),
 		{
 			path: confDir + iface + "/promote_secondaries", globalPath: globalConfDir + "promote_secondaries", want: "1", acceptable: []string{"1"},
-			consequence: "else a VIP that goes takes other addresses of its network along",
+			consequence: "otherwise removing a VIP also removes other addresses of its network",
 		},
 		{
 			path: "net/ipv4/ip_nonlocal_bind", want: "1", acceptable: []string{"1"},
-			consequence: "else the proxy cannot listen on a VIP of another host",
+			consequence: "otherwise the proxy cannot listen on a VIP of another host",
 		},
 		{
 			path: "net/ipv6/ip_nonlocal_bind", want: "1", acceptable: []string{"1"},
-			consequence: "else the proxy cannot listen on a VIP of another host",
+			consequence: "otherwise the proxy cannot listen on a VIP of another host",
 		},
 	}
 }
@@ -168,7 +168,7 @@ func (r sysctlRule) enforce() (_ Sysctl, exists bool) {
 		result.Key = sysctlKey(r.globalPath)
 		result.path = r.globalPath
 		result.Changed = false
-		result.Err = errors.New("the higher value of all and the interface counts")
+		result.Err = errors.New("the kernel uses the higher of the values for 'all' and for the interface")
 	}
 	return result, true
 }

@@ -60,8 +60,8 @@ func connect(ctx context.Context, p bgpconfig.Peer, path peerPath, password bgpc
 		return nil, newFault(bgpconfig.Unreachable, "%s cannot be reached from %s: check the address and the link", p.Address.Addr(), path.source)
 	case isTimeout(err) && password != "":
 		return nil, newFault(bgpconfig.WrongPassword,
-			"%s ignores connections with and without the password, as a router does that has another one: "+
-				"compare the passwords; if they are equal, a firewall drops the packets", p.Address)
+			"%s does not respond, with or without the password; its password may differ: compare the passwords; "+
+				"if they are equal, a firewall drops the packets", p.Address)
 	case isTimeout(err):
 		return nil, newFault(bgpconfig.NoAnswer,
 			"%s does not answer: the router expects a password (write passwordFile), or a firewall drops the packets", p.Address)

@@ -120,8 +120,8 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	}
 	if !s.routerHasExpectedASN() {
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
-		return newFault(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router",
-			s.routerASN, s.routerASN)
+		return newFault(bgpconfig.WrongPeerASN, "the router has ASN %d, but this peer is configured with another ASN: "+
+			"write asn: %d if this is the right router", s.routerASN, s.routerASN)
 	}
 	routerFamilies, acceptsIPv6NextHop := s.readCapabilities(open)
 	s.families = slices.DeleteFunc(slices.Clone(s.offeredFamilies()), func(f bgpconfig.Family) bool {
@@ -129,7 +129,7 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	})
 	if !s.routerHasFourOctetASNs && p.LocalASN > math.MaxUint16 {
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNSUPPORTED_CAPABILITY, nil)
-		return newFault(bgpconfig.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
+		return newFault(bgpconfig.WrongLocalASN, "the router does not support ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
 	}
 	s.nextHops = s.nextHopsByFamily()
 	if s.prefersIPv6NextHop() && acceptsIPv6NextHop { // IPv4 routes with an IPv6 next hop (RFC 8950)

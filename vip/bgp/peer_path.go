@@ -30,7 +30,7 @@ func findPeerPath(p bgpconfig.Peer) (peerPath, error) {
 	if err != nil || len(routes) == 0 {
 		if p.Source.IsValid() {
 			return peerPath{}, newFault(bgpconfig.Unreachable,
-				"no route leads from %s to %s: check that the source is an address of this host, and the link", p.Source, peerAddress)
+				"no route leads from %s to %s: check the link, and that the source is an address of this host", p.Source, peerAddress)
 		}
 		return peerPath{}, newFault(bgpconfig.Unreachable, "no route leads to %s: check the address and the link", peerAddress)
 	}

@@ -89,7 +89,7 @@ func (s *session) whyFamilyIsUnsendable(family bgpconfig.Family) string {
 			family, s.peerPath.source, family)
 	}
 	return fmt.Sprintf(
-		"the router takes no %s routes: activate that family for this neighbor there, or leave it out of the peer's families", family)
+		"the router does not accept %s routes: activate that family for this neighbor there, or leave it out of the peer's families", family)
 }
 
 // sendEndOfRIB sends the End-of-RIB markers, once per session (RFC 4724 section 2).

@@ -234,7 +234,7 @@ func (d *Detector) SetKeys(secrets [][]byte) error {
 // calls in quick succession, members may see only the last state. A state longer than MaxState is an error.
 func (d *Detector) Publish(state []byte) error {
 	if len(state) > MaxState {
-		return fmt.Errorf("state of %d bytes: at most %d", len(state), MaxState)
+		return fmt.Errorf("the state has %d bytes, but the limit is %d", len(state), MaxState)
 	}
 	state = slices.Clone(state)
 	d.publishedState.Store(&state)

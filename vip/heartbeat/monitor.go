@@ -238,7 +238,7 @@ func (m *monitor) markAlive(now time.Time, peer *memberState, incarnation uint64
 	return true
 }
 
-const twoProcesses = "two processes answer to this name by turns: give each host a name of its own"
+const twoProcesses = "two processes send heartbeats under this name: give each host a unique name"
 
 func (m *monitor) confirmProcess(now time.Time, peer *memberState) {
 	peer.sessionClosed = false
@@ -257,7 +257,7 @@ func (m *monitor) acceptNewProcess(now time.Time, peer *memberState, incarnation
 	reason := "first heard"
 	restarted := peer.incarnation != 0
 	if restarted {
-		reason = "a new process of this host"
+		reason = "its VIP process has restarted"
 		peer.pastIncarnations = append(peer.pastIncarnations, peer.incarnation)
 		if excess := len(peer.pastIncarnations) - keptIncarnations; excess > 0 {
 			peer.pastIncarnations = peer.pastIncarnations[excess:]
@@ -286,10 +286,10 @@ func (m *monitor) revokeVerdict(now time.Time, peer *memberState) {
 	switch peer.verdict {
 	case Crashed:
 		peer.falseCrashes++
-		reason = "it lives: its crash is taken back"
+		reason = "it is alive, and was wrongly reported as crashed"
 	case Silent:
 		peer.falseSilences++
-		reason = fmt.Sprintf("heard again after %v: its death is taken back", now.Sub(peer.verdictTime).Round(time.Millisecond))
+		reason = fmt.Sprintf("heard again after %v, so it was wrongly declared dead", now.Sub(peer.verdictTime).Round(time.Millisecond))
 	default:
 		reason = "it came back after it had left"
 	}
@@ -334,7 +334,7 @@ func (m *monitor) handleDialRefused(now time.Time, host, why string) {
 		return
 	}
 	peer.crashSuspected = true
-	peer.suspicionReason = "its session ended, and the redial: " + why
+	peer.suspicionReason = "its session ended, and reconnecting failed: " + why
 	peer.crashDeadline = now.Add(m.crashConfirmTimeout)
 	peer.nonceCreated = time.Time{} // Force a new nonce, because a response to the old one may have been sent before the crash.
 	m.queueChallenge(now, peer)
@@ -405,7 +405,7 @@ func (m *monitor) confirmCrashes(now time.Time) {
 
 func (m *monitor) handleFarewell(now time.Time, peer *memberState) {
 	peer.crashSuspected = false
-	m.declareDown(now, peer, Event{Kind: Left, Reason: "it said that it stops"})
+	m.declareDown(now, peer, Event{Kind: Left, Reason: "it announced that it is stopping"})
 }
 
 func (m *monitor) declareDown(now time.Time, peer *memberState, e Event) {
@@ -453,7 +453,7 @@ func (m *monitor) checkTimeouts(now time.Time, peer *memberState) {
 		quietGraceIsOver := !now.Before(quietGraceUntil)
 		if !peer.quietReported && quietGraceIsOver {
 			peer.quietReported = true
-			m.emit(now, peer, Event{Kind: Quiet, Reason: fmt.Sprintf("nothing for %v", memberIdle.Round(time.Millisecond))})
+			m.emit(now, peer, Event{Kind: Quiet, Reason: fmt.Sprintf("no heartbeat for %v", memberIdle.Round(time.Millisecond))})
 		}
 	default:
 		peer.quietReported = false
@@ -479,7 +479,7 @@ func (m *monitor) checkChannel(now time.Time, peer *memberState, ch *channelStat
 		ch.Losses++
 		reason := "quiet for " + channelIdle.Round(time.Millisecond).String()
 		if ch.LastReceived.IsZero() {
-			reason = "never heard there"
+			reason = "no heartbeat has ever arrived on this channel"
 		}
 		m.emit(now, peer, Event{Kind: Lost, Channel: ch.Channel, Reason: reason})
 	case ch.Lost && receivedRecently:
@@ -546,7 +546,7 @@ func (m *monitor) reportOwnNameClash(now time.Time) {
 	m.duplicateSelf.Host = m.self
 	m.duplicateSelf.incarnation = m.incarnation // emit copies this into the event, which is about this host
 	m.duplicateSelf.nonceCreated = time.Time{}  // ends the outstanding challenge, so that a replayed response does not count
-	m.reportClash(now, &m.duplicateSelf, "another process bears the name of this host: give each host a name of its own")
+	m.reportClash(now, &m.duplicateSelf, "another process uses the name of this host: give each host a unique name")
 }
 
 func (m *monitor) reportClash(now time.Time, peer *memberState, reason string) {

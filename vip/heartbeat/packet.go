@@ -71,7 +71,7 @@ type packet struct {
 }
 
 var (
-	errMalformed    = errors.New("no packet of ours")
+	errMalformed    = errors.New("not a headgate packet")
 	errUnknownKey   = errors.New("made with a key that this host does not have")
 	errForged       = errors.New("the authentication code is wrong")
 	errWrongChannel = errors.New("made for another channel")

@@ -33,7 +33,7 @@ const (
 	unknownHostGrace = 10 * time.Second
 )
 
-const reasonNotAMember = "authentic, but no member has this name"
+const reasonNotAMember = "the packet is authentic, but no member has the sender's name"
 
 type rejectionLog struct {
 	log *slog.Logger

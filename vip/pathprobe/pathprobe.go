@@ -28,7 +28,7 @@ const (
 )
 
 // ErrNoHandshake means that Delivers has no result, because the port does not respond to a SYN with a SYN-ACK.
-var ErrNoHandshake = errors.New("the port does not begin a handshake")
+var ErrNoHandshake = errors.New("the port does not respond to a TCP handshake")
 
 // Path describes how to reach a TCP port through one node. All its addresses must have the same family.
 type Path struct {

@@ -58,7 +58,7 @@ func TestCrashRestartAndShutdownAreDetected(t *testing.T) {
 	a, b := hosts[0], hosts[1]
 	b.signal(t, syscall.SIGKILL)
 	crash := a.awaitEvent(t, "crashed", "b")
-	if !strings.Contains(crash.Reason, "its session ended, and the redial") {
+	if !strings.Contains(crash.Reason, "its session ended, and reconnecting failed") {
 		t.Errorf("got the reason %q, want a closed TCP session and a failed reconnect", crash.Reason)
 	}
 	if crash.State != "of b" { // each test host publishes "of NAME" as its state
@@ -87,7 +87,7 @@ func TestCutCableCausesSilenceUntilRepaired(t *testing.T) {
 	for _, h := range []*host{a, b} {
 		event := h.awaitEvent(t, "up", "")
 		// The reason must say that the earlier report of silence was a false alarm.
-		if event.Restarted || !strings.Contains(event.Reason, "its death is taken back") {
+		if event.Restarted || !strings.Contains(event.Reason, "it was wrongly declared dead") {
 			t.Errorf("%s reported %+v", h.Host, event)
 		}
 		t.Logf("%s: saw the other host again %v after the cable was healed", h.Host, event.At.Sub(healed).Round(time.Millisecond))
@@ -171,7 +171,8 @@ func TestLostDetectorIsReportedButHostStaysUp(t *testing.T) {
 	b.Interfaces = []string{"eth9"} // this interface does not exist, so b has no link detector
 	a.start(t)
 	b.start(t)
-	if event := a.awaitEvent(t, "lost", "b"); event.Detector != "link:eth0" || event.Reason != "never heard there" {
+	if event := a.awaitEvent(t, "lost", "b"); event.Detector != "link:eth0" ||
+		event.Reason != "no heartbeat has ever arrived on this channel" {
 		t.Errorf("got the event %+v", event)
 	}
 	if unexpected := a.eventsOfKind("silent", "crashed"); len(unexpected) > 0 {

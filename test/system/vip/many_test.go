@@ -113,7 +113,7 @@ func testVIPIsAHostsOwnAddress(t *testing.T, proxy *viplab.Proxy) {
 	}
 	a.StartVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the host says that the address is there already", func() bool {
-		return strings.Contains(a.Log(), "the address is there already and is not ours")
+		return strings.Contains(a.Log(), "the address already exists, and headgate did not add it")
 	})
 	b.StartVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the other one says who has the VIP", func() bool {
