@@ -210,13 +210,13 @@ func TestMakeFoldersNamesTheKeyInErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ stateDir, runtimeDir, want string }{
-		{stateDir: file, runtimeDir: t.TempDir(), want: "stateDir: the folder " + file + " cannot be made"},
-		{stateDir: t.TempDir(), runtimeDir: file + "/run", want: "runtimeDir: the folder " + file + "/run cannot be made"},
+		{stateDir: file, runtimeDir: t.TempDir(), want: "stateDir: the folder " + file + " cannot be created"},
+		{stateDir: t.TempDir(), runtimeDir: file + "/run", want: "runtimeDir: the folder " + file + "/run cannot be created"},
 	} {
 		conf := config.Default()
 		conf.StateDir, conf.RuntimeDir = c.stateDir, c.runtimeDir
 		err := MakeFolders(conf, PathsOf(conf), Account{})
-		if err == nil || !strings.HasPrefix(err.Error(), c.want) || !strings.Contains(err.Error(), "write the path") {
+		if err == nil || !strings.HasPrefix(err.Error(), c.want) || !strings.Contains(err.Error(), "choose a folder") {
 			t.Errorf("error %v, want %s", err, c.want)
 		}
 	}
@@ -242,7 +242,7 @@ func TestCheckBinary(t *testing.T) {
 		if want == noError && err == nil {
 			continue
 		}
-		if err == nil || !strings.HasPrefix(err.Error(), "proxy.binary: "+path+" "+want) || !strings.Contains(err.Error(), "leave out the key") {
+		if err == nil || !strings.HasPrefix(err.Error(), "proxy.binary: "+path+" "+want) || !strings.Contains(err.Error(), "remove the setting") {
 			t.Errorf("%q: %v, want %q", path, err, want)
 		}
 	}

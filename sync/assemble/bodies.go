@@ -26,7 +26,7 @@ func PlaceBodies(p Paths, worker Account) error {
 		}
 	}
 	if !canTraverse(worker, filepath.Dir(p.Bodies)) {
-		return fmt.Errorf("%w: the proxy's workers cannot pass through to %s", ErrBodiesInMemory, p.Bodies)
+		return fmt.Errorf("%w: the proxy's workers cannot enter the folders above %s", ErrBodiesInMemory, p.Bodies)
 	}
 	err := linkFoldersToDisk(p, worker, slices.Concat(nginxconf.TempFolders(), nginxconf.CacheFolders()))
 	if err != nil || worker.User == "" {

@@ -23,7 +23,7 @@ func ShareErrorQueue(path string) error {
 	// Replace another user's file, a symlink (ELOOP), or a FIFO or socket (ENXIO).
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENXIO) {
 		if err := os.Remove(path); err != nil {
-			return fmt.Errorf("replace a file of somebody else: %w", err)
+			return fmt.Errorf("replace a file that another user owns: %w", err)
 		}
 		f, err = os.OpenFile(path, flags, mode)
 	}

@@ -90,7 +90,7 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 	}
 	for _, f := range folders {
 		if err := os.MkdirAll(f.path, f.mode); err != nil {
-			return fmt.Errorf("%s: the folder %s cannot be made: %w: write the path of a folder that this user may make and write",
+			return fmt.Errorf("%s: the folder %s cannot be created: %w: choose a folder that this user can create and write to",
 				f.configKey, f.path, err)
 		}
 		isRoot := os.Geteuid() == 0
@@ -152,7 +152,7 @@ func CheckBinary(path string) error {
 	if path == "" {
 		return nil
 	}
-	const remedy = "write the path of nginx or OpenResty, such as /usr/sbin/nginx, or leave out the key to have it searched"
+	const remedy = "write the path of nginx or OpenResty, such as /usr/sbin/nginx, or remove the setting so that headgate searches for it"
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ENOTDIR):
@@ -203,7 +203,7 @@ func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now 
 		return machine, err
 	}
 	if err := statefile.Write(p.BinaryPathFile, []byte(installation.Binary+"\n"), 0o644); err != nil {
-		return machine, fmt.Errorf("runtimeDir: write down which proxy runs: %w", err)
+		return machine, fmt.Errorf("runtimeDir: record the path of the proxy's binary: %w", err)
 	}
 	machine.Features = installation.Features
 	machine.Modules = installation.Modules

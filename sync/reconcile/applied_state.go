@@ -27,7 +27,7 @@ type StateSnapshot struct {
 }
 
 // ErrBusy means that the loop did not respond in time.
-var ErrBusy = errors.New("the loop is busy with a pass, or does not run: ask again")
+var ErrBusy = errors.New("the daemon is busy with a sync run, or its sync loop is not running: try again")
 
 // CurrentState returns the loop's state at this moment. Run's goroutine makes the copy between two reconciliation passes.
 // If ctx ends first, the error is ErrBusy.

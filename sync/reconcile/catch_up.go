@@ -44,7 +44,7 @@ func (l *Loop) describePendingWork() string {
 	case l.nextStatus.Err != nil || l.nextStatus.Passes == 0: // no pass has had a complete snapshot yet
 		return ""
 	case l.search.isRunning():
-		return "nginx has rejected the configuration, and the setting at fault is being searched for"
+		return "nginx has rejected the configuration, and headgate is looking for the setting that caused this"
 	case len(l.reloadLimiter.throttled) > 0 || len(l.ports.throttled) > 0:
 		return "new settings or ports wait for their turn to reload nginx"
 	case l.lastBuild == nil || !l.retry.due().IsZero(): // the pass ended early without an error, and a retry is scheduled
@@ -56,7 +56,7 @@ func (l *Loop) describePendingWork() string {
 	case l.cfg.Providers != nil && provider.Pending(l.lastBuild.IdentityProviders):
 		return "the keys of identity providers are being fetched"
 	case l.cfg.Reachability != nil && l.cfg.Reachability.Waiting():
-		return "new ways to pods are being probed"
+		return "new network paths to pods are being probed"
 	}
 	return ""
 }

@@ -30,7 +30,7 @@ func (l *Loop) withLateCheckWarnings(result *compose.Result, objects *snapshot.S
 		problems = append(problems, problem.Problem{
 			Object: problem.ObjectOf("Service", &service.Meta), Field: "metadata.annotations[headgate.io/health-check]",
 			Reason: problem.HealthChecksLate, Warning: true,
-			Message: fmt.Sprintf("health checks are late, because namespace %s needs more of them at the same time than its share; "+
+			Message: fmt.Sprintf("health checks are late, because namespace %s needs more concurrent checks than its share allows; "+
 				"write a longer interval or a shorter timeout, or ask the administrator to raise healthChecks.concurrency", service.Namespace),
 		})
 	}

@@ -104,7 +104,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		})
 		return nil
 	}
-	return fmt.Errorf("no configuration that nginx accepts after %d builds", maxBuilds)
+	return fmt.Errorf("nginx still rejects the configuration after %d attempts to build it", maxBuilds)
 }
 
 func (l *Loop) finishPass(p Pass) {
@@ -121,7 +121,8 @@ func (l *Loop) finishPass(p Pass) {
 }
 
 // errPanic marks a build that has panicked. The same objects would cause that again, so the loop waits for the next change.
-var errPanic = errors.New("the build has panicked, so the last state stays in service until the next change; please report this bug")
+var errPanic = errors.New("the build has panicked, so the last state stays in service until the next change; " +
+	"please report this bug as docs/compatibility.md describes")
 
 // buildOrRecover turns a panic into an error. All hosts build the same objects, so a crash would put them all into a restart loop.
 func (l *Loop) buildOrRecover(ctx context.Context, snap *snapshot.Snapshot) (result *compose.Result, err error) {

@@ -66,8 +66,8 @@ type portTracker struct {
 const serviceRestartGrace = 10 * time.Minute
 
 func throttledPortMessage() string {
-	return fmt.Sprintf("a new port needs a reload of nginx, and the namespace has caused many within the last hour; "+
-		"it opens in %v at the latest", plan.MaxReloadDelay)
+	return fmt.Sprintf("a new port needs a reload of nginx, but the namespace has caused many reloads in the last hour; "+
+		"the port opens in %v at the latest", plan.MaxReloadDelay)
 }
 
 // buildWithUsablePorts builds the model repeatedly until nginx can open all its ports. The loop ends because each further build knows
@@ -191,7 +191,7 @@ func (t *portTracker) checkOnePort(a netip.AddrPort, check func(netip.AddrPort) 
 		t.serviceLastSeenAt = map[netip.AddrPort]time.Time{}
 	}
 	t.serviceLastSeenAt[a] = time.Now()
-	return fmt.Sprintf("%s, or free it: it is used after %v, or when headgate restarts", reason, serviceRestartGrace)
+	return fmt.Sprintf("%s, or free this one: headgate then uses it after %v, or when headgate restarts", reason, serviceRestartGrace)
 }
 
 // shouldRetryPort reports whether a refused port is worth checking again, which is true in two cases:

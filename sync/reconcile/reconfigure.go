@@ -17,7 +17,7 @@ type reconfigureRequest struct {
 }
 
 // ErrPending reports that the loop uses the new configuration, but could not apply it to the proxy yet. It will retry.
-var ErrPending = errors.New("the proxy does not have it yet, and gets it as soon as that is possible")
+var ErrPending = errors.New("the proxy does not have the new configuration yet, and will get it as soon as possible")
 
 // Reconfigure changes the Config of a running loop, and immediately runs a reconciliation pass to apply it.
 //
@@ -56,7 +56,7 @@ func (l *Loop) reconfigure(ctx context.Context, change func(*Config)) error {
 	l.log.Warn("rolling back the changed configuration: the proxy does not accept it", "err", err)
 	l.setConfig(previous)
 	if rollbackErr := l.passNow(ctx); rollbackErr != nil {
-		return fmt.Errorf("%w; the previous configuration is in force again, and could not be applied either: %w", err, rollbackErr)
+		return fmt.Errorf("%w; headgate has returned to the previous configuration, but could not apply that either: %w", err, rollbackErr)
 	}
 	return err
 }

@@ -37,7 +37,7 @@ func FindRejected(
 	}
 	// If nginx also rejects the configuration without any profiles and servers, the cause lies elsewhere.
 	if err := testSubset(nil, nil); err != nil {
-		return nil, fmt.Errorf("the configuration without any profile: %w", err)
+		return nil, fmt.Errorf("test the configuration without the settings of routes: %w", err)
 	}
 	testProfiles := func(subset []model.Profile) error { return testSubset(subset, nil) }
 	recordProfile := func(p model.Profile, why string) { refused[nginxconf.ProfileName(p)] = why }

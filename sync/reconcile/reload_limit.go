@@ -89,8 +89,9 @@ func (limiter *reloadLimiter) withWaitingProblems(r *compose.Result, s *snapshot
 		problems = append(problems, problem.Problem{
 			Object: objectOf(w.Source, s), Reason: problem.SettingsWait, Warning: w.Served,
 			Message: fmt.Sprintf(
-				"the new settings of host %q need a reload of nginx, and namespace %s has caused many within the last hour: they come into force "+
-					"with the next reload, in %v at the latest; until then %s", w.Host, w.Source.Namespace, plan.MaxReloadDelay, meanwhile),
+				"the new settings of host %q need a reload of nginx, but namespace %s has caused many reloads in the last hour: "+
+					"the settings take effect with the next reload, in %v at the latest; until then %s",
+				w.Host, w.Source.Namespace, plan.MaxReloadDelay, meanwhile),
 		})
 	}
 	return r.WithProblems(problems)

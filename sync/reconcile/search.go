@@ -59,7 +59,7 @@ type searchResult struct {
 }
 
 // errSearching means that a reload is postponed until the running search ends.
-var errSearching = errors.New("the profiles that nginx does not accept are being looked for")
+var errSearching = errors.New("headgate is still looking for the settings that nginx rejects")
 
 func (f *faultSearch) isRunning() bool { return f.running != nil }
 
@@ -193,7 +193,7 @@ type faultyProfile struct {
 // If no suspect is faulty, searchProfiles bisects the others, because a profile that nginx once accepted may have become invalid.
 func searchProfiles(suspects, others []model.Profile, test func([]model.Profile) error) searchResult {
 	if err := test(nil); err != nil {
-		return searchResult{err: fmt.Errorf("the configuration without any profile: %w", err)}
+		return searchResult{err: fmt.Errorf("test the configuration without the settings of routes: %w", err)}
 	}
 	faulty, err := bisectProfiles(suspects, test)
 	switch {

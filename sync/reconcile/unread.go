@@ -84,7 +84,8 @@ func (l *Loop) withUnreadExplained(r *compose.Result) *compose.Result {
 	explained.Problems = slices.Clone(r.Problems)
 	for i, p := range explained.Problems {
 		if slices.Contains(unread, p.Missing) {
-			explained.Problems[i].Message = fmt.Sprintf("%s %s is unread: the API server has not answered for it, so check that server's health%s",
+			explained.Problems[i].Message = fmt.Sprintf("%s %s has not been read yet, because the API server has not answered the request; "+
+				"check that server's health%s",
 				p.Missing.Kind, p.Missing.Key, p.Consequence)
 		}
 	}

@@ -122,7 +122,8 @@ func TestOnlyTheTimeInWhichTheAPIServerAnswersEndsTheWait(t *testing.T) {
 		env.expectHostsAndEvents("a")
 		env.wait(3 * fetchTimeout)
 		env.expectHostsAndEvents("", "push")
-		if problems := env.loop.Status().Problems; len(problems) != 1 || !strings.Contains(problems[0].Message, "shop/users is unread") {
+		if problems := env.loop.Status().Problems; len(problems) != 1 ||
+			!strings.Contains(problems[0].Message, "shop/users has not been read yet") {
 			t.Errorf("problems: %+v", problems)
 		}
 	})

@@ -26,7 +26,7 @@ var (
 	errCNAMEChain      = errors.New("the CNAME chain is too long or runs in a circle")
 	errEmptyName       = errors.New("the name is empty")
 	errZone            = errors.New("an address with a zone cannot be an endpoint: write it without the part after %")
-	errMismatchedReply = errors.New("the answer is for another question")
+	errMismatchedReply = errors.New("the DNS response does not match the query")
 )
 
 const (

@@ -30,8 +30,8 @@ var (
 	errRefused     = errors.New("connection refused")
 	errClosed      = errors.New("the connection was closed before the answer")
 	errNotHTTP     = errors.New("the answer is not HTTP/1")
-	errTooLong     = errors.New("the head of the answer is too long")
-	errNoResources = errors.New("this host lacks the means for a check") // a local shortage, which is not the endpoint's fault
+	errTooLong     = errors.New("the response headers are too long")
+	errNoResources = errors.New("this host lacks the resources to run the check") // a local shortage, which is not the endpoint's fault
 	errShutdown    = errors.New("checks end")
 )
 

@@ -104,7 +104,7 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 	}
 	if discovered.Issuer != a.settings.Issuer {
 		return endpoints, errorAtURL(discoveryDoc.url,
-			fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(discovered.Issuer)))
+			fmt.Errorf("the provider reports its issuer as %s; set issuer to exactly that value", problem.Quote(discovered.Issuer)))
 	}
 	var firstURLErr error
 	requireURL := func(name, url string) string {

@@ -186,9 +186,9 @@ func TestFailures(t *testing.T) {
 		path    string
 		handler http.HandlerFunc
 	}{
-		`the provider calls itself "https://other.test"`: {discovery, respondWith(`{"issuer": "https://other.test"}`)},
-		"not the metadata of an OpenID provider":         {discovery, respondWith(`<html>`)},
-		"its jwks_uri cannot be used: it is missing":     {discovery, respondWith(`{"issuer": "https://HOST"}`)},
+		`the provider reports its issuer as "https://other.test"`: {discovery, respondWith(`{"issuer": "https://other.test"}`)},
+		"not the metadata of an OpenID provider":                  {discovery, respondWith(`<html>`)},
+		"its jwks_uri cannot be used: it is missing":              {discovery, respondWith(`{"issuer": "https://HOST"}`)},
 		"https://refused.test/: the host has no address": {
 			discovery, respondWith(`{"issuer": "https://HOST", "jwks_uri": "https://refused.test/?token"}`),
 		},

@@ -119,7 +119,7 @@ func checkWellFormed(r reach.Route) error {
 	case !isRoutableUnicast(r.Via):
 		return fmt.Errorf("the node's address %s is not a routable unicast address", r.Via)
 	case r.Via.Is6() != firstPodAddress.Is6() || r.Source.Is6() != firstPodAddress.Is6():
-		return errors.New("destination, node and source are not of one address family")
+		return errors.New("the destination, the node and the source are not all in the same address family")
 	case r.To.Contains(r.Via):
 		return fmt.Errorf("%s covers %s, the node itself", r.To, r.Via)
 	}

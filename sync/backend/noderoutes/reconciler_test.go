@@ -266,7 +266,7 @@ func TestUnsafeRoutesAreRefused(t *testing.T) {
 		route("10.245.4.0/24", "10.50.0.100"): "is a VIP",
 		route("10.245.5.0/24", "127.0.0.1"):   "not a routable",
 		route("10.245.6.0/24", "10.51.0.11"):  "not on a network of eth0",
-		route("10.245.7.0/24", node6):         "one address family",
+		route("10.245.7.0/24", node6):         "the same address family",
 		fromVIP:                               "not a fixed address",
 		unknownInterface:                      "no interface",
 	}

@@ -54,7 +54,7 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 		c.Status = metav1.ConditionUnknown
 		c.Reason = reasonPending
 	case edgepolicy.ProviderReady, edgepolicy.ProviderFailing:
-		addCondition(conditionProviderReady, policy.ProviderFault, "The identity provider has given its keys")
+		addCondition(conditionProviderReady, policy.ProviderFault, "The keys of the identity provider have been fetched")
 	}
 	// For a policy with a login, this purely informative condition says how sessions notice that the provider has deleted a user.
 	if policy.SessionCheck.Mode != "" {

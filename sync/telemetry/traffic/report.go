@@ -28,7 +28,7 @@ const bytesPerWord = 4
 // recordBytes is the size of a record without its label.
 const recordBytes = bytesPerWord * (wordFirstBucket + Buckets)
 
-var errTruncatedReport = errors.New("the proxy's report of its traffic ends within a record")
+var errTruncatedReport = errors.New("the proxy's traffic report is truncated")
 
 // The arguments of visit are valid only during that call.
 func decodeReport(report []byte, visit func(second uint32, label []byte, c *counts)) error {

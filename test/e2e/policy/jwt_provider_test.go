@@ -166,7 +166,7 @@ func TestJWTProviders(t *testing.T) {
 	// a token still gets 401.
 	s.awaitProblem("moved", "no requests are sent to 0.0.0.0")
 	s.awaitProblem("untrusted", "its certificate is from an unknown authority")
-	s.awaitProblem("unused", "the provider calls itself")
+	s.awaitProblem("unused", "the provider reports its issuer as")
 	s.expectResponse(withJWT("/moved", moved.token()), "503")
 	s.expectResponse(withJWT("/untrusted", issuers["named"].token()), "503")
 	s.expectResponse(get("/untrusted"), "401")
