@@ -62,5 +62,5 @@ func (e *Events) newestID() uint64 {
 
 // Reset declares the event that tells a client that it has missed events.
 func Reset() Operation {
-	return Event[None]("reset", "Events were missed, or the daemon was restarted: read again what you need.")
+	return Event[None]("reset", "Events were missed, or the daemon was restarted: fetch the data that you need again.")
 }

@@ -99,7 +99,7 @@ func (s *streamHandler) selectTopics(types string) (map[string]*topic, error) {
 	for name := range strings.SplitSeq(types+","+Reset().ID, ",") {
 		wanted[name] = s.topics[name]
 		if wanted[name] == nil {
-			return nil, badRequest("types: %q is not known: write some of %s", name, strings.Join(slices.Sorted(maps.Keys(s.topics)), ","))
+			return nil, badRequest("types: %q is not known: write one or more of %s", name, strings.Join(slices.Sorted(maps.Keys(s.topics)), ","))
 		}
 	}
 	return wanted, nil

@@ -49,11 +49,11 @@ func (srv *apiServer) changeOperations() []api.Operation {
 			}
 			return srv.sendVIPCommand(ctx, "move", vipclient.Order{VIP: in.VIP, Host: in.Body.Host})
 		}),
-		api.Write("releaseVIP", "POST /vips/{vip}/release", "Give a VIP up on this host.",
+		api.Write("releaseVIP", "POST /vips/{vip}/release", "Release a VIP on this host.",
 			func(ctx context.Context, in vipInput) (vipclient.Done, error) {
 				return srv.sendVIPCommand(ctx, "release", vipclient.Order{VIP: in.VIP})
 			}),
-		api.Write("accept", "POST /accept", "Accept a loss that the loss guard holds back.",
+		api.Write("accept", "POST /accept", "Confirm that the objects which the loss guard still serves are really gone.",
 			func(context.Context, api.None) (admin.Acceptance, error) {
 				accepted, err := srv.accept()
 				return accepted, withStatus(http.StatusConflict, err)

@@ -23,7 +23,7 @@ func (srv *apiServer) listGateways(_ context.Context, in gatewaysQuery) (gateway
 	result := srv.syncer.loop.Status().Result
 	if result == nil {
 		return gatewaysPage{}, api.Errorf(http.StatusServiceUnavailable,
-			"the daemon has not read the source yet; Gateways are served as they were: see headgate status")
+			"the daemon has not read the source yet; Gateways keep their previous state: see headgate status")
 	}
 	selected := gateways.Of(result, in.Query).Gateways
 	searchableText := func(g gateways.Gateway) string { return g.Name + " " + g.Class + " " + string(g.State) }

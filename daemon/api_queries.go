@@ -46,7 +46,7 @@ func (srv *apiServer) queryOperations() []api.Operation {
 				status, err := gossip.FetchStatus(ctx, vipclient.PathsOf(srv.env.config).Socket)
 				return status, withStatus(http.StatusServiceUnavailable, err)
 			}),
-		api.Read("explain", "POST /explain", "The way of a request, as `headgate explain`.", srv.explainRequest),
+		api.Read("explain", "POST /explain", "How a request is routed, as `headgate explain`.", srv.explainRequest),
 		api.Poll("revision", "The desired revision and the one that the proxy serves.", time.Second/2,
 			func(context.Context) (admin.Revision, error) {
 				s := srv.syncer.loop.Status()
@@ -88,7 +88,7 @@ func (srv *apiServer) listPeers(ctx context.Context, in api.Paging) (peersPage, 
 }
 
 type peersInput struct {
-	Upstream string `path:"upstream" doc:"namespace/service/port, or a beginning of it that is unique."`
+	Upstream string `path:"upstream" doc:"namespace/service/port, or a unique prefix of it."`
 }
 
 func (srv *apiServer) getPeers(ctx context.Context, in peersInput) (luapush.UpstreamPeers, error) {

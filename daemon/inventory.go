@@ -90,7 +90,7 @@ func (srv *apiServer) listUpstreams(ctx context.Context, in api.Paging) (api.Pag
 
 type podsQuery struct {
 	api.Paging
-	Upstream string `query:"upstream" doc:"namespace/service/port, or a beginning that only one Service port has."`
+	Upstream string `query:"upstream" doc:"namespace/service/port, or a prefix that matches only one Service port."`
 }
 
 // Pods is the response of listPods: a Service port, and one page of its pods.
@@ -118,7 +118,7 @@ func (srv *apiServer) listCertificates(_ context.Context, in api.Paging) (api.Pa
 
 type changesQuery struct {
 	api.Paging
-	Only string `query:"only" doc:"reloads, or routing: all but the pushes that changed only Service ports."`
+	Only string `query:"only" doc:"reloads lists only reloads; routing leaves out the pushes that changed only Service ports."`
 }
 
 func (srv *apiServer) listChanges(_ context.Context, in changesQuery) (api.Page[changes.Entry], error) {
@@ -137,7 +137,8 @@ type changeQuery struct {
 func (srv *apiServer) getChange(_ context.Context, in changeQuery) (changes.Entry, error) {
 	e, found := srv.syncer.history.Entry(in.ID)
 	if !found {
-		return e, api.Errorf(http.StatusNotFound, "change %d is not in the history, which has the last changes since the daemon started", in.ID)
+		return e, api.Errorf(http.StatusNotFound,
+			"change %d is not in the history, which keeps only the most recent changes since the daemon started", in.ID)
 	}
 	return e, nil
 }

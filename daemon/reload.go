@@ -149,7 +149,7 @@ func (rl *reloader) reconfigureLoop(
 	err = rl.syncer.loop.Reconfigure(ctx, func(c *reconcile.Config) {
 		oldBuilder, ok := c.Builder.(*loopBuilder)
 		if !ok {
-			panic("the loop has a builder that nobody here gave it")
+			panic("the sync loop has a builder of an unexpected type")
 		}
 		before = rl.env.active.Load()
 		newYAML := change(before.yamlSettings())

@@ -286,7 +286,7 @@ func TestCall(t *testing.T) {
 	dirWithoutExplain := filepath.Join(t.TempDir(), "older")
 	serveSocket(t, dirWithoutExplain, healthyStatus)
 	_, err = callExplain(dirWithoutExplain, "")
-	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "of a version without this command") {
+	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "its version does not have this command") {
 		t.Errorf("got %v from a daemon without the operation, want ErrRefused with a hint at its version", err)
 	}
 }

@@ -145,7 +145,8 @@ type apiRefusal struct {
 
 func (r apiRefusal) Unwrap() []error { return []error{r.refusal, r.cause} }
 
-const errDaemonTooOld refusal = "the daemon cannot answer: it is of a version without this command; restart it with this one"
+const errDaemonTooOld refusal = "the daemon cannot answer: its version does not have this command; " +
+	"restart the daemon so that it runs the installed version"
 
 func stripControlCharacters(text string) string {
 	lines := slices.Collect(strings.SplitSeq(text, "\n"))

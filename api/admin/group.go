@@ -48,7 +48,7 @@ func groupMetrics() metric.Table[Status] {
 			"Bytes of the counts and sessions in those messages.",
 			func(s Status) float64 { return float64(s.Group.Replication.SentBytes) }),
 		metric.Counter("headgate_group_dropped_records_total",
-			"Counts and sessions, or batches of them, that found no room on their way to the other hosts.",
+			"Counts and sessions, or batches of them, that were not sent to the other hosts because a queue was full.",
 			func(s Status) float64 { return float64(s.Group.Replication.DroppedRecords) }),
 	}
 }

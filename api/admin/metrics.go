@@ -99,7 +99,7 @@ func daemonMetrics() metric.Table[Status] {
 				emit(1, s.Version+" "+runtime.Version())
 			}),
 		metric.GaugeVec("headgate_unit_up",
-			"1 while the unit answers: daemon, proxy, vip, stream. The last two are left out while they neither run nor are needed.",
+			"1 while the unit answers: daemon, proxy, vip, stream. vip and stream are left out if they are not running and not needed.",
 			[]string{"unit"}, emitUnitsUp),
 	}
 }
@@ -129,7 +129,7 @@ func sourceMetrics() metric.Table[Status] {
 				}
 			}),
 		metric.GaugeVec("headgate_source_credential_expiring",
-			"1 from 30 days before that credential expires, unless it renews itself.",
+			"1 if the kubeconfig's credential expires within 30 days, unless it renews itself.",
 			[]string{"kind"}, func(s Status, emit metric.Emit) {
 				if c := s.Source.Credential; c != nil {
 					emit(metric.Bool(s.CredentialExpiring()), c.Kind)
@@ -147,7 +147,7 @@ func syncMetrics() metric.Table[Status] {
 			"1 while `headgate status` says degraded.",
 			func(s Status) float64 { return metric.Bool(len(s.Degraded()) > 0) }),
 		metric.Gauge("headgate_reconcile_last_known_good",
-			"1 while only the state log is served, because no source was complete since the start.",
+			"1 while only the state log is served, because the source has not been read completely since the start.",
 			func(s Status) float64 { return metric.Bool(s.LastKnownGood) }),
 		metric.Gauge("headgate_reconcile_last_known_good_age_seconds",
 			"Age of the served state while headgate_reconcile_last_known_good is 1; 0 otherwise.",
@@ -226,8 +226,7 @@ func healthCheckMetrics() metric.Table[Status] {
 			"Service ports whose endpoints all fail their health check, and are all used.",
 			func(s Status) float64 { return float64(len(s.HealthChecks.AllDown)) }),
 		metric.CounterVec("headgate_health_checks_total",
-			"Active health checks by outcome: succeeded, failed, void (the daemon did not get to run, or had no descriptors or "+
-				"ports left).",
+			"Active health checks by outcome: succeeded, failed, void (the daemon was stalled, or had no descriptors or ports left).",
 			[]string{"outcome"}, func(s Status, emit metric.Emit) {
 				emit(float64(s.HealthChecks.Succeeded), "succeeded")
 				emit(float64(s.HealthChecks.Failed), "failed")
@@ -254,7 +253,7 @@ func lossGuardMetrics() metric.Table[Status] {
 			"Objects that the source suddenly no longer lists, and that are still served: routes, endpoints, services, secrets.",
 			[]string{"what"}, emitHeldDeletions),
 		metric.Counter("headgate_lossguard_holds_total",
-			"How often lost objects were kept.",
+			"How often the loss guard kept objects that the source no longer listed.",
 			func(s Status) float64 { return float64(s.LossGuard.Holds) }),
 		metric.Gauge("headgate_lossguard_age_seconds",
 			"Age of the last successful reading of the source; 0 while it is current.",
@@ -282,7 +281,8 @@ func emitHeldDeletions(s Status, emit metric.Emit) {
 func podNetworkMetrics() metric.Table[Status] {
 	return metric.Table[Status]{
 		metric.GaugeVec("headgate_reach_nodes",
-			"Nodes by the way to their pods, once for each address family: existing, default, route, vxlan, nodeport, none (not reached).",
+			"Nodes by the method that reaches their pods, counted for each address family: "+
+				"existing, default, route, vxlan, nodeport, none (not reached).",
 			[]string{"way"}, func(s Status, emit metric.Emit) {
 				for _, way := range []reach.Way{reach.WayExisting, reach.WayDefault, reach.WayRoute, reach.WayVXLAN, reach.WayNodePort, reach.WayNone} {
 					emit(float64(s.Reach.Ways[way]), string(way))
@@ -298,7 +298,7 @@ func podNetworkMetrics() metric.Table[Status] {
 				emit(float64(s.Reach.MissingRoutes), "missing")
 			}),
 		metric.Gauge("headgate_reach_frozen",
-			"1 while more than half of the nodes are lost: their endpoints are kept, and this host is graded down.",
+			"1 while more than half of the nodes are lost: their endpoints are kept, and this host's health grade is lowered.",
 			func(s Status) float64 { return metric.Bool(s.Reach.FreezeReason != "") }),
 	}
 }
@@ -332,14 +332,14 @@ func servedObjectMetrics() metric.Table[Status] {
 			"Certificates that are served.",
 			func(s Status) float64 { return float64(s.Counts.Certificates) }),
 		metric.GaugeVec("headgate_build_certificate_expiry_timestamp_seconds",
-			fmt.Sprintf("When a certificate expires, in Unix time; the %d that expire first.", maxCertificates),
+			fmt.Sprintf("When a certificate expires, in Unix time, for the %d that expire first.", maxCertificates),
 			[]string{"certificate"}, func(s Status, emit metric.Emit) {
 				for _, c := range certificatesExpiringFirst(s) {
 					emit(float64(c.NotAfter.Unix()), c.ID)
 				}
 			}),
 		metric.GaugeVec("headgate_build_certificate_lifetime_seconds",
-			fmt.Sprintf("How long a certificate is valid in all, from its start to its expiry; the %d that expire first.", maxCertificates),
+			fmt.Sprintf("Total validity period of a certificate, for the %d that expire first.", maxCertificates),
 			[]string{"certificate"}, func(s Status, emit metric.Emit) {
 				for _, c := range certificatesExpiringFirst(s) {
 					if !c.NotBefore.IsZero() {
@@ -383,7 +383,7 @@ func configMetrics() metric.Table[Status] {
 			"Files of nginx directives that are refused; their last good versions stay in force.",
 			func(s Status) float64 { return float64(len(s.RefusedIncludes)) }),
 		metric.Gauge("headgate_config_missing_includes",
-			"Files of nginx directives that should be in force, but of which nginx accepts no version.",
+			"Files of nginx directives that should be in force, but that nginx rejects in every version.",
 			func(s Status) float64 { return float64(len(s.MissingIncludes)) }),
 	}
 }
@@ -410,7 +410,7 @@ func MetricDocs() []MetricDoc {
 
 func durationMetrics() metric.Table[*Metrics] {
 	build := metric.Histogram("headgate_build_duration_seconds",
-		"Time from a snapshot to the model and the objects to push.",
+		"Time to compute the routes and the objects to push from a snapshot.",
 		func(m *Metrics) *metric.Buckets { return m.buildDurations })
 	push := metric.Histogram("headgate_nginx_push_duration_seconds",
 		"Time from the first byte of a push to its acknowledgement.",

@@ -249,7 +249,7 @@ func parseFamilies(text []byte, prefix string) ([]*dto.MetricFamily, error) {
 	families := make([]*dto.MetricFamily, 0, len(byName))
 	for name, f := range byName {
 		if !strings.HasPrefix(name, prefix) || name == proxyUpName {
-			return nil, fmt.Errorf("read the proxy's metrics: %q is not its own", name)
+			return nil, fmt.Errorf("read the proxy's metrics: %q is not a metric that the proxy may report", name)
 		}
 		families = append(families, f)
 	}

@@ -38,7 +38,7 @@ func Open(ctx context.Context, runtimeDir string) (*Socket, error) {
 	path := SocketPath(runtimeDir)
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(runtimeDir, 0o755); err != nil { // nginx's workers run as another user and must traverse it
-		return nil, fmt.Errorf("runtimeDir: the folder %s cannot be made: %w: write the path of a folder that this user may make and write",
+		return nil, fmt.Errorf("runtimeDir: the folder %s cannot be created: %w: choose a folder that this user can create and write to",
 			runtimeDir, err)
 	}
 	if err := os.Mkdir(dir, 0o750); err != nil && !errors.Is(err, fs.ErrExist) {

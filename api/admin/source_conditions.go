@@ -25,11 +25,12 @@ func (s Status) sourceConditions() (list health.List) {
 		list.Add(health.PermissionMissing, "%s", s.Source.describeMissingPermissions())
 	}
 	if !s.Source.StoredAt.IsZero() {
-		list.Add(health.HomeClusterUnavailable, "the routes and the endpoints of the primary cluster come from its stored copy of %s: "+
+		list.Add(health.HomeClusterUnavailable, "the routes and the endpoints of the primary cluster come from a copy that was stored at %s: "+
 			"repair that cluster, or run `headgate clusters home`", formatTime(s.Source.StoredAt))
 	}
 	if s.Source.StoredCopyError != "" {
-		list.Add(health.HomeClusterUnavailable, "changes of all clusters wait for the primary cluster: %s", s.Source.StoredCopyError)
+		list.Add(health.HomeClusterUnavailable, "no cluster's changes are applied until the primary cluster can be read: %s",
+			s.Source.StoredCopyError)
 	}
 	if s.Source.FailedAPIServer != "" {
 		list.Add(health.KubeconfigServerDown, "%s", s.Source.describeFailedServer())
@@ -50,7 +51,8 @@ func (s Status) sourceConditions() (list health.List) {
 }
 
 func (s Source) describeFailedServer() string {
-	return fmt.Sprintf("the kubeconfig's API server %s cannot be used, so this host reads %s; kubelets and kubectl have no such fallback",
+	return fmt.Sprintf("the kubeconfig's API server %s cannot be used, so this host uses %s instead; "+
+		"kubelets and kubectl cannot switch like this",
 		s.FailedAPIServer, s.APIServer)
 }
 
@@ -112,7 +114,7 @@ func (s Status) servedStateConditions() (list health.List) {
 	}
 	if lostNodesMessage := s.Reach.FreezeReason; lostNodesMessage != "" {
 		c := health.New(health.MostNodesLost,
-			"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", lostNodesMessage)
+			"%s: their endpoints are kept, and this host's health grade is lowered; check its link, and see `headgate reach`", lostNodesMessage)
 		list = append(list, c.LoweringGrade(lostNodesMessage))
 	}
 	if s.LastKnownGood {

@@ -32,7 +32,7 @@ func hasName(name string) func(entry) bool { return func(e entry) bool { return 
 func (k *Keyring) CreateToken(request TokenRequest, issuer string) (Issued, error) {
 	if !tokenNamePattern.MatchString(request.Name) {
 		return Issued{}, api.Errorf(http.StatusBadRequest,
-			"%q is not a name for a token: write lower-case letters, digits and '-', such as terraform", request.Name)
+			"%q is not a valid token name: write lower-case letters, digits and '-', such as terraform", request.Name)
 	}
 	if err := request.validate(Token); err != nil {
 		return Issued{}, err

@@ -93,7 +93,7 @@ func (s *Site) logIn(ctx context.Context, in loginInput) (api.Caller, error) {
 	session, ok := s.Keyring.LogIn(in.Body.Token)
 	if !ok {
 		return api.Caller{}, api.Errorf(http.StatusUnauthorized,
-			"the token is not valid on this host, or only for metrics: see `headgate token list`")
+			"the token is not valid on this host, or is valid only for metrics: see `headgate token list`")
 	}
 	exchange := api.ExchangeOf(ctx)
 	return s.startBrowserSession(ctx, exchange.Header, exchange.Request, session), nil

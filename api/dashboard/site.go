@@ -66,7 +66,7 @@ func (s *Site) Handler() http.Handler {
 
 func crossOriginError() error {
 	return api.Errorf(http.StatusForbidden,
-		"the request does not come from the dashboard's own page: a program sends a token, and no Origin header")
+		"the request does not come from the dashboard's own page: a program must send a token, and must not send an Origin header")
 }
 
 // targetOrigin returns the origin to which a request was sent. To prevent DNS rebinding, it returns "" unless the Host header names

@@ -56,11 +56,11 @@ func routeFamilies() []Family {
 			"Bytes of requests, with their headers."),
 		// The proxy has no histograms of sizes. Their _count is the number of requests, which the histogram of durations provides.
 		renamed("request_size_count", "request_duration_seconds_count",
-			"Answered requests, without method, status and tunnels (101)."),
+			"Answered requests, without the labels method and status. Tunnels (101) are not counted."),
 		renamed("response_size_sum", "sent_bytes_total",
 			"Bytes of answers, with their headers."),
 		renamed("response_size_count", "request_duration_seconds_count",
-			"Answered requests, without method, status and tunnels (101)."),
+			"Answered requests, without the labels method and status. Tunnels (101) are not counted."),
 	}
 }
 
@@ -72,7 +72,7 @@ func controllerFamilies() []Family {
 		gauge("nginx_process_num_procs", "Processes of nginx."),
 		gauge("nginx_process_resident_memory_bytes", "Resident memory of all processes of nginx."),
 		counter("nginx_process_cpu_seconds_total", "CPU time of all processes of nginx."),
-		counter("success", "Reloads of nginx; one with two reasons counts twice."),
+		counter("success", "Reloads of nginx; a reload with two reasons counts twice."),
 		gauge("config_hash", "A hash of the generation of nginx.conf that is served."),
 		gauge("config_last_reload_successful", "0 if the last reload of nginx failed."),
 		gauge("config_last_reload_successful_timestamp_seconds",

@@ -182,8 +182,9 @@ func StateOf(m speaker.MemberStatus) health.State {
 
 func (s Status) linkConditions() (list health.List) {
 	if s.LostAddress != "" { // Every connection then fails, and advice about firewalls would mislead.
-		list.Add(health.HostAddressChanged, "this host has lost its address %s, which gossip and the copying of connections use: restore it, "+
-			"or, if it has changed, write the new one into gossip.members on all hosts, and run 'systemctl restart headgate-vip'", s.LostAddress)
+		list.Add(health.HostAddressChanged, "this host has lost its address %s, which it needs for gossip and for copying connections: "+
+			"restore the address; if it has changed, write the new one into gossip.members on all hosts, "+
+			"and run 'systemctl restart headgate-vip'", s.LostAddress)
 		return list
 	}
 	for _, member := range s.Heartbeats {

@@ -61,7 +61,7 @@ func (s Status) OccupiedAddresses() map[string][]string {
 func (s Status) OccupiedText(mac string, addresses ...string) string {
 	text := fmt.Sprintf("the service address %s is not served here: %s", slices.Min(addresses), s.describeOccupant(mac))
 	if len(addresses) > 1 {
-		text += fmt.Sprintf(" (likewise %d more: see 'headgate services')", len(addresses)-1)
+		text += fmt.Sprintf(" (the same applies to %d more: see 'headgate services')", len(addresses)-1)
 	}
 	return text
 }

@@ -57,10 +57,10 @@ func ownershipMetrics() metric.Table[vipclient.Status] {
 			"1 while this host knows an owner of the VIP, itself or another host.",
 			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return metric.Bool(v.Owner != "") })),
 		metric.GaugeVec("headgate_vip_able",
-			"1 while this host could take the VIP, apart from the state of its proxy.",
+			"1 while this host could take the VIP, regardless of the state of its proxy.",
 			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return metric.Bool(v.Able) })),
 		metric.GaugeVec("headgate_vip_term",
-			"Highest term that is known of the VIP; it rises with each change of owner.",
+			"Highest known election term of the VIP; it rises with each change of owner.",
 			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return float64(v.Term) })),
 		metric.CounterVec("headgate_vip_conflicts_total",
 			"Announcements of the VIP by others while this host owned it.",
@@ -98,10 +98,10 @@ func hostMetrics() metric.Table[vipclient.Status] {
 			func(s vipclient.Status) float64 { return metric.Bool(len(s.Degraded) > 0) }),
 		// The kernel removes a VIP unless the VIP process keeps renewing it. A process that is paused for too long thus loses its VIPs.
 		metric.Counter("headgate_vip_stalls_total",
-			"How often the process did not run for longer than the kernel keeps an address.",
+			"How often the process stalled for longer than the lifetime of an address in the kernel.",
 			func(s vipclient.Status) float64 { return float64(s.Stalls) }),
 		metric.GaugeVec("headgate_vip_peer_alive",
-			"1 while the other host is heard.",
+			"1 while heartbeats of the other host arrive.",
 			peerLabel, func(s vipclient.Status, emit metric.Emit) {
 				for _, peer := range s.Members {
 					emit(metric.Bool(peer.Alive), string(peer.Host))
@@ -131,7 +131,7 @@ func connectionMetrics() metric.Table[vipclient.Status] {
 				}
 			}),
 		metric.Gauge("headgate_vip_tunnel_hosts",
-			"Hosts among which the connections to addresses of BGP are searched, this one included; 0 without a tunnel.",
+			"Hosts that are searched for the connections to BGP addresses, including this host; 0 without a tunnel.",
 			func(s vipclient.Status) float64 {
 				if s.Tunnel == nil {
 					return 0
@@ -195,7 +195,7 @@ func serviceMetrics() metric.Table[vipclient.Status] {
 			"Connections that got the address of this host as source, so that a failover cuts them (vip.snat).",
 			fromServices(func(s *vipclient.Services) uint64 { return s.Unprotected })),
 		metric.Gauge("headgate_vip_pinned_flows",
-			"Flows of direct server return that all hosts remember, because a change of nodes has taken them off their hash.",
+			"Flows of direct server return that all hosts remember, because their hash points to another node since the nodes changed.",
 			fromServices(func(s *vipclient.Services) uint64 { return uint64(s.Pinned) })),
 		metric.Counter("headgate_vip_unrecorded_packets_total",
 			"Packets of direct server return that found the flow table of their port full; a change of nodes may cut their connections.",
@@ -222,7 +222,7 @@ func failureDetectionMetrics() metric.Table[vipclient.Status] {
 				}
 			}),
 		metric.CounterVec("headgate_detect_false_deaths_total",
-			"Wrong verdicts: the same process of the other host was heard again.",
+			"Times that the other host was wrongly declared dead: the same process sent heartbeats again.",
 			verdictLabels, func(s vipclient.Status, emit metric.Emit) {
 				for _, peer := range s.Heartbeats {
 					emit(float64(peer.FalseCrashes), peer.Host, "crashed")
@@ -230,7 +230,7 @@ func failureDetectionMetrics() metric.Table[vipclient.Status] {
 				}
 			}),
 		metric.GaugeVec("headgate_detect_lost",
-			"1 while a detector does not hear the other host and another one does.",
+			"1 while one detector gets no heartbeats from the other host, but another detector does.",
 			[]string{"peer", "detector"}, func(s vipclient.Status, emit metric.Emit) {
 				for _, peer := range s.Heartbeats {
 					for _, channel := range peer.Channels {

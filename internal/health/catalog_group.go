@@ -72,12 +72,12 @@ func groupKinds() []Kind {
 		},
 		{
 			Code: SharesOutdated, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "behind",
-			Meaning: "This host does not serve the shares that its group has given to the clusters.",
+			Meaning: "This host does not divide the traffic between the clusters as the rest of its group does.",
 			Remedy:  "headgate clusters  # on both hosts",
 		},
 		{
 			Code: RoutesMissing, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "behind",
-			Meaning: "This host has never had most of the routes that another host serves.",
+			Meaning: "This host lacks most of the routes that another host serves, and has never had them.",
 			Remedy:  "headgate routes  # on both hosts",
 		},
 		{

@@ -33,7 +33,7 @@ func hostKinds() []Kind {
 		},
 		{
 			Code: DaemonOutdated, Severity: Warning, Degrades: true, Topic: TopicHost,
-			Meaning: "The daemon has another version than the command that asked it.",
+			Meaning: "The running daemon and the `headgate` command have different versions.",
 			Remedy:  "systemctl restart headgate headgate-vip",
 		},
 		{
@@ -88,7 +88,7 @@ func hostKinds() []Kind {
 		},
 		{
 			Code: ACMEFailing, Severity: Warning, Degrades: true, Topic: TopicHost,
-			Meaning: "This host cannot take its part in ordering certificates.",
+			Meaning: "This host cannot take part in ordering certificates.",
 			Remedy:  "headgate certificates",
 		},
 		{
@@ -108,12 +108,12 @@ func hostKinds() []Kind {
 		},
 		{
 			Code: DirectivesRefused, Severity: Warning, Degrades: true, Topic: TopicHost,
-			Meaning: "nginx refuses a file of custom directives, whose last good version stays in force.",
+			Meaning: "nginx rejects a file of custom directives. The last good version of the file stays in force.",
 			Remedy:  "headgate check",
 		},
 		{
 			Code: DirectivesMissing, Severity: Critical, Degrades: true, Topic: TopicHost, GradeFact: "files",
-			Meaning: "nginx accepts no version of a file of custom directives.",
+			Meaning: "nginx rejects a file of custom directives, and there is no good version to use instead.",
 			Remedy:  "headgate check",
 		},
 		{
@@ -123,8 +123,9 @@ func hostKinds() []Kind {
 		},
 		{
 			Code: Unknown, Severity: Warning, Topic: TopicHost,
-			Meaning: "A process of an older release reports a fault without a code. It degrades the host if it did so in that release.",
-			Remedy:  "headgate vip status",
+			Meaning: "A process of an older release reports a fault without a code. " +
+				"The host counts as degraded if that release treated the fault that way.",
+			Remedy: "headgate vip status",
 		},
 	}
 }

@@ -38,8 +38,9 @@ func proxyKinds() []Kind {
 		},
 		{
 			Code: WorkerCrashed, Severity: Warning, Topic: TopicHost,
-			Meaning: "A worker has crashed or was killed in the last 10 minutes. No address moves, because a client may be the cause.",
-			Remedy:  "journalctl -u headgate-proxy -g 'exited (on|with)'",
+			Meaning: "A worker has crashed or was killed in the last 10 minutes. " +
+				"The VIPs stay on this host, because a client may have caused the crash.",
+			Remedy: "journalctl -u headgate-proxy -g 'exited (on|with)'",
 		},
 		{
 			Code: ProxyUpdatePending, Severity: Warning, Topic: TopicHost,

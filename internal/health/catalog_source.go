@@ -83,7 +83,7 @@ func sourceKinds() []Kind {
 		},
 		{
 			Code: ClusterCARotated, Severity: Warning, Topic: TopicHost,
-			Meaning: "The cluster has published a new CA. The host trusts it, but its credentials may end with the rotation.",
+			Meaning: "The cluster has published a new CA. The host trusts it, but the rotation may invalidate the host's credentials.",
 			Remedy:  "headgate doctor  # prints the command that renews the kubeconfig",
 		},
 		{

@@ -81,7 +81,7 @@ func (p Peer) Call(ctx context.Context, r Request) (Response, error) {
 }
 
 // ErrUndecodable comes together with ErrUnreachable, and shows that some process has responded.
-var ErrUndecodable = errors.New("no answer of ours")
+var ErrUndecodable = errors.New("the response is not from headgate")
 
 // CallJSON is Call for a response in JSON. Any other response counts as ErrUnreachable, because it cannot come from the Peer.
 func CallJSON[T any](ctx context.Context, p Peer, r Request) (T, error) {

@@ -36,7 +36,7 @@ func TestErrorsOfAPeer(t *testing.T) {
 	}{
 		"/busy":  {text: "the VIP process answers 409: busy"},
 		"/new":   {text: "the VIP process is of an older release: systemctl restart headgate-vip", older: true},
-		"/empty": {text: "no answer of ours", unreachable: true},
+		"/empty": {text: "the response is not from headgate", unreachable: true},
 		"/cut":   {text: "unexpected EOF", unreachable: true},
 	} {
 		_, err := CallJSON[int](t.Context(), peer, Request{Path: path})

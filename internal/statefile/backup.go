@@ -57,5 +57,5 @@ func WriteBackup(path string, text []byte) (string, error) {
 		}
 		return name, nil
 	}
-	return "", fmt.Errorf("back up the old file: %s.bak and %d more exist: remove them", path, maxBackups-1)
+	return "", fmt.Errorf("back up the old file: %s.bak and %d more backups already exist: remove them", path, maxBackups-1)
 }

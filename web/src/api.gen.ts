@@ -74,7 +74,7 @@ export interface Operations {
     body: undefined;
     response: GossipStatus;
   };
-  /** The way of a request, as `headgate explain`. */
+  /** How a request is routed, as `headgate explain`. */
   explain: {
     method: "POST";
     path: "/explain";
@@ -115,7 +115,7 @@ export interface Operations {
     };
     response: ProcessDone;
   };
-  /** Give a VIP up on this host. */
+  /** Release a VIP on this host. */
   releaseVIP: {
     method: "POST";
     path: "/vips/{vip}/release";
@@ -123,7 +123,7 @@ export interface Operations {
     body: undefined;
     response: ProcessDone;
   };
-  /** Accept a loss that the loss guard holds back. */
+  /** Confirm that the objects which the loss guard still serves are really gone. */
   accept: {
     method: "POST";
     path: "/accept";
@@ -576,7 +576,7 @@ export interface Events {
   overview: OverviewOverview;
   /** A push or a reload. A push that needed a reload repeats the id of that reload. */
   change: ChangesEntry;
-  /** Events were missed, or the daemon was restarted: read again what you need. */
+  /** Events were missed, or the daemon was restarted: fetch the data that you need again. */
   reset: ApiNone;
 }
 
