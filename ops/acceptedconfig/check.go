@@ -53,8 +53,9 @@ func CheckPools(file string, c config.Config, leases func() []ipam.Lease) error 
 	}
 	for _, l := range leases() {
 		if l.Owner.Kind == services.Kind && len(l.Served) > 0 {
-			return &config.FieldError{Place: file, Key: PoolsKey, Message: fmt.Sprintf("there is no pool any more, but %s is served at %s: "+
-				"write the pools again, or loadBalancer: {pools: []} to stop serving all Services of type LoadBalancer", l.Owner, l.Served[0].Address)}
+			return &config.FieldError{Place: file, Key: PoolsKey, Message: fmt.Sprintf("the configuration has no address pool any more, but %s is "+
+				"served at %s: add the pools again, or write loadBalancer: {pools: []} to stop serving all Services of type LoadBalancer",
+				l.Owner, l.Served[0].Address)}
 		}
 	}
 	return nil

@@ -146,7 +146,8 @@ func blockingProblems(draft *manifeststore.Draft, report diffreport.Report, buil
 	for _, o := range draft.Objects {
 		_, isServed := slices.BinarySearchFunc(built.ServedObjects[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
 		if o.Kind == ingress.Kind && !isServed && len(mistakes) == 0 {
-			mistakes = append(mistakes, fmt.Sprintf("%s %s: its class is not one of this gateway: remove the class", o.Metadata().Origin, o.ID()))
+			mistakes = append(mistakes, fmt.Sprintf("%s %s: this gateway does not serve its Ingress class: remove the class",
+				o.Metadata().Origin, o.ID()))
 		}
 	}
 	return mistakes

@@ -79,7 +79,7 @@ func PeersOf(ctx context.Context, proxy Proxy, configured []*model.Upstream, nam
 	}
 	view, err := proxy.View(ctx, id)
 	if refused, ok := errors.AsType[*luapush.ResponseError](err); ok && refused.Status == http.StatusNotFound {
-		return view, fmt.Errorf("%w in the proxy: %s is not pushed yet; ask again", ErrUnknown, id)
+		return view, fmt.Errorf("%w in the proxy: %s has not been pushed yet; try again", ErrUnknown, id)
 	}
 	return view, err
 }
@@ -145,5 +145,5 @@ func resolveName(configured []*model.Upstream, name string) (string, error) {
 		more = fmt.Sprintf(" and %d more", len(matches)-maxListed)
 		matches = matches[:maxListed]
 	}
-	return "", fmt.Errorf("%w: %q stands for several; write one of %s%s", ErrUnknown, name, strings.Join(matches, ", "), more)
+	return "", fmt.Errorf("%w: %q matches several Service ports; write one of %s%s", ErrUnknown, name, strings.Join(matches, ", "), more)
 }

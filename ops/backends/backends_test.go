@@ -88,9 +88,9 @@ func TestHandler(t *testing.T) {
 	}{
 		{"?upstream=shop/web2", 200, `"upstream":"shop/web2/80"`},
 		{"?upstream=shop/web2/80", 200, `"address":"10.0.0.9:80"`},
-		{"?upstream=shop/web", 400, "stands for several; write one of shop/web/80, shop/web/80#0a1b"},
+		{"?upstream=shop/web", 400, "matches several Service ports; write one of shop/web/80, shop/web/80#0a1b"},
 		{"?upstream=shop/we", 400, `no such Service port: "shop/we"; write one of those that ` + "`headgate backends` lists"},
-		{"?upstream=shop/web/80", 400, "shop/web/80 is not pushed yet; ask again"}, // configured, but missing from the fake proxy's views
+		{"?upstream=shop/web/80", 400, "shop/web/80 has not been pushed yet; try again"}, // configured, but missing from the fake proxy
 	} {
 		if status, body := get(c.query); status != c.status || !strings.Contains(body, c.want) {
 			t.Errorf("%s: %d %s, want %d %s", c.query, status, body, c.status, c.want)

@@ -58,8 +58,8 @@ func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*ho
 	case c.Gossip.Host != "" && !sharesAddress:
 		// The hostname is that of the old host, but the addresses are not. Hosts that set gossip.host may all have the same hostname, such as
 		// localhost. So this host may be either a replacement or a partner.
-		return nil, fmt.Errorf("the backup is of the edge host %s, and this host has other addresses: give --same-host if it replaces %s, "+
-			"or else its own name with --name", archive.Member, archive.Member)
+		return nil, fmt.Errorf("the backup is from the edge host %s, but this host has other addresses: "+
+			"give --same-host if this host replaces %s; otherwise give this host's own name with --name", archive.Member, archive.Member)
 	}
 	return result, nil
 }
@@ -269,6 +269,7 @@ func (adapter *hostAdapter) reviewHostLists() {
 		hostLists = append(hostLists, advertisement.Hosts)
 	}
 	if named := slices.Concat(hostLists...); len(named) > 0 && !slices.Contains(named, adapter.memberName) {
-		adapter.addTodo("no list of hosts in bgp has %s: add it where this host should peer or announce", adapter.memberName)
+		adapter.addTodo("%s is in none of the host lists under bgp: add it to the peers and advertisements that this host should use",
+			adapter.memberName)
 	}
 }

@@ -222,7 +222,7 @@ func (a *Archive) readContents(in *tar.Reader) error {
 		}
 		pathInTar := "/" + strings.TrimSuffix(header.Name, "/")
 		if pathInTar != e.Path || header.Typeflag != wantedType || header.Size > MaxBytes {
-			return fmt.Errorf("the member %q is not the %s %q that the index lists", header.Name, e.Kind, e.Path)
+			return fmt.Errorf("the archive has the entry %q where its index lists the %s %q", header.Name, e.Kind, e.Path)
 		}
 		e.Content, err = io.ReadAll(in)
 		if err != nil {
@@ -233,7 +233,7 @@ func (a *Archive) readContents(in *tar.Reader) error {
 		}
 	}
 	if _, err := in.Next(); !errors.Is(err, io.EOF) {
-		return errors.New("it does not end after the last file that the index lists")
+		return errors.New("it has extra data after the last file that its index lists")
 	}
 	return nil
 }

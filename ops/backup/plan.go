@@ -175,7 +175,7 @@ func (p *Plan) addStepFor(e Entry) error {
 		return p.planUpdate(e, existing)
 	}
 	if e.Kind == SystemFile && !bytes.Equal(existing.Content, e.Content) {
-		p.addTodo("check %s: it differs from the backup, and stays because a package may own it", e.Path)
+		p.addTodo("check %s: it differs from the backup, but is not replaced, because a package may own it", e.Path)
 	}
 	return nil
 }

@@ -105,7 +105,7 @@ func (s *search) missingKeyError(chain Found) error {
 		isUnused := !slices.ContainsFunc(s.chains, func(other Found) bool { return key.belongsTo(other.leaf) })
 		probablyForChain := len(s.keys) == 1 || filepath.Dir(key.source) == filepath.Dir(chain.Source)
 		if isUnused && probablyForChain {
-			return fmt.Errorf("the key in %s does not belong to this certificate; name the key that it was made for", key.source)
+			return fmt.Errorf("the key in %s does not belong to this certificate; name the file with the certificate's own key", key.source)
 		}
 	}
 	return errors.New("no private key was found for this certificate; also name the file with its key")

@@ -140,13 +140,14 @@ func (c *Cluster) reportSecrets(ctx context.Context, plan Plan) error {
 	case err != nil:
 		return err
 	case bindsRole(bindings, account.SecretsRole()):
-		c.reportf("NOTE", "whoever holds an edge host can read every Secret of the cluster, including those of kube-system; "+
+		c.reportf("NOTE", "anyone who controls an edge host can read every Secret of the cluster, including those of kube-system; "+
 			"to limit that to the namespaces that you grant, pass --secrets granted")
 	case plan.Roles.GrantedSecrets:
 		c.reportf("NOTE", "the edge hosts can read Secrets only in the namespaces that you grant: %s",
 			snapshot.GrantSecretsCommand(snapshot.Key(account), "NAMESPACE"))
 	default:
-		c.reportf("NOTE", "whoever holds an edge host can read every Secret in these namespaces: %s", strings.Join(plan.Roles.Namespaces, ", "))
+		c.reportf("NOTE", "anyone who controls an edge host can read every Secret in these namespaces: %s",
+			strings.Join(plan.Roles.Namespaces, ", "))
 	}
 	return nil
 }

@@ -82,7 +82,7 @@ func (p *Plan) commonSchemes(a, b Address) (schemes []string) {
 		switch {
 		case !slices.ContainsFunc(p.requests, func(r request) bool { return r.scheme == scheme }):
 		case a.port(scheme) == 0 || b.port(scheme) == 0:
-			p.Note("%s is not compared, because an address has no port for it", scheme)
+			p.Note("%s is not compared, because one of the two addresses has no port for that scheme", scheme)
 		default:
 			schemes = append(schemes, scheme)
 		}

@@ -72,7 +72,7 @@ func (p *Plan) FromObjects() {
 		targets := r.targets()
 		methods := p.methodsFor(r)
 		if len(targets) == 0 {
-			p.Note("%s: no path could be made for %q; use --access-log to compare it", r.object, r.path)
+			p.Note("%s: no sample path could be generated for %q; use --access-log to compare it", r.object, r.path)
 		}
 		for _, host := range hosts {
 			for _, target := range targets {
@@ -98,7 +98,7 @@ func (p *Plan) namesFor(ruleHost string) []string {
 	}
 	name := strings.Replace(cmp.Or(ruleHost, "*.invalid"), "*", probeLabel, 1)
 	if !hostNamePattern.MatchString(name) {
-		p.Note("%q is not a hostname, and is not asked", ruleHost)
+		p.Note("%q is not a valid hostname, so it is not compared", ruleHost)
 		return nil
 	}
 	return []string{name}
@@ -128,7 +128,7 @@ func (p *Plan) methodsFor(r *rule) []string {
 	case slices.Contains(p.Methods, r.method):
 		return []string{r.method}
 	}
-	p.Note("%s: its matches for %s are not asked; --methods allows them", r.object, r.method)
+	p.Note("%s: its matches for the method %s are not compared; add that method to --methods to compare them", r.object, r.method)
 	return nil
 }
 

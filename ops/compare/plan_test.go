@@ -82,9 +82,10 @@ func describePlan(p *Plan) (lines []string) {
 // A plan requests each path of each host, one path below each prefix, and the root of each host.
 func TestFromObjects(t *testing.T) {
 	const (
-		postSkippedNote      = "HTTPRoute blog/posts: its matches for POST are not asked; --methods allows them"
-		classlessSkippedNote = "Ingresses that are not asked without --class=-: 1"
-		nginxSkippedNote     = "Ingresses that are not asked without --class=nginx: 1"
+		postSkippedNote = "HTTPRoute blog/posts: its matches for the method POST are not compared; " +
+			"add that method to --methods to compare them"
+		classlessSkippedNote = "Ingresses that are compared only if you add --class=-: 1"
+		nginxSkippedNote     = "Ingresses that are compared only if you add --class=nginx: 1"
 	)
 	for name, c := range map[string]struct {
 		plan Plan

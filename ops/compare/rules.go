@@ -67,7 +67,7 @@ func (p *Plan) AddObjects(s *snapshot.Snapshot) {
 	}
 	// Mention the skipped classes, because the old controller may serve those Ingresses too.
 	for _, class := range slices.Sorted(maps.Keys(skippedByClass)) {
-		p.Note("Ingresses that are not asked without --class=%s: %d", class, skippedByClass[class])
+		p.Note("Ingresses that are compared only if you add --class=%s: %d", class, skippedByClass[class])
 	}
 	for _, route := range s.HTTPRoutes {
 		for _, host := range p.routeHosts(s, route.Namespace, route.Spec.Hostnames, route.Spec.ParentRefs) {

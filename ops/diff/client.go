@@ -34,7 +34,8 @@ func CompareRunning(ctx context.Context, applied Applied, cfg config.Config, ver
 	defer control.Close()
 	report, err := Compare(ctx, applied, cfg.Manifests, daemonClient{control, cfg.RuntimeDir}, time.Now())
 	if err == nil && applied.Version != version {
-		report.Notes = append(report.Notes, fmt.Sprintf("the daemon is version %s, this binary is %s: what differs between them is shown, too",
+		report.Notes = append(report.Notes, fmt.Sprintf("the daemon is version %s, this binary is %s: "+
+			"the output also includes differences between these versions",
 			applied.Version, version))
 	}
 	return report, err

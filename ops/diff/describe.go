@@ -73,7 +73,7 @@ func displayName(key string) (kind, name string) {
 		name = host.String()
 	}
 	if name == "" {
-		name = "* (any that no other serves)"
+		name = "* (all other hostnames)"
 	}
 	return kind, printable(name)
 }

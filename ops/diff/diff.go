@@ -78,7 +78,7 @@ func compareObjects(
 	buildInput.Providers = current.Providers
 	c := comparison{current: current, daemon: daemon, report: &report}
 	if !current.Known {
-		c.addNote("the daemon has not applied anything yet: all of it would be pushed")
+		c.addNote("the daemon has not applied anything yet: everything would be pushed")
 	}
 	result := c.build(ctx, buildInput, now)
 	desired, err := c.desiredState(result)
@@ -148,7 +148,7 @@ func (c *comparison) restoreDaemonState(builder *compose.Builder, objects *snaps
 	lastGood, err := lastgood.Read(c.current.LastGoodFile)
 	if errors.Is(err, fs.ErrPermission) { // other errors need no note: the daemon itself reports a damaged file
 		c.addNote(
-			"what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
+			"the last good versions of invalid objects cannot be read, so they are not compared: run this as root or as the daemon's user")
 	}
 	lastGood.Leases = c.current.Leases // A lease holds the IP addresses of a load balancer, which must stay the same in this build.
 	// Of the Gateway API routes, lastGood has only those that are already broken. But the new manifests may break a route that is valid today,
@@ -168,7 +168,7 @@ func (c *comparison) validateRegexes(ctx context.Context, patterns []string) map
 	if err == nil {
 		return errorByPattern
 	}
-	c.addNote("%d regular expressions are not validated, and taken for good: %v", len(patterns), err)
+	c.addNote("%d regular expressions could not be validated, and are assumed to be valid: %v", len(patterns), err)
 	allValid := map[string]string{}
 	for _, pattern := range patterns {
 		allValid[pattern] = ""
@@ -282,7 +282,7 @@ func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired
 	}
 	for _, pointer := range delta.TooLarge {
 		kind, name := displayName(pointer)
-		c.addNote("%s %s is too large for the proxy: what it has stays", kind, name)
+		c.addNote("%s %s is too large for the proxy: the proxy keeps the previous version", kind, name)
 	}
 	slices.SortStableFunc(c.report.Pushes, func(a, b diffreport.Change) int {
 		if d := kindRank(a.Kind) - kindRank(b.Kind); d != 0 {
@@ -299,7 +299,7 @@ func (c *comparison) fetchObject(ctx context.Context, pointer, hash string) *obj
 	c.fetchCount++
 	if c.fetchCount > maxFetchedObjects {
 		if isFirstSkipped := c.fetchCount == maxFetchedObjects+1; isFirstSkipped {
-			c.addNote("so much changes that only %d objects were looked into", maxFetchedObjects)
+			c.addNote("there are too many changes, so only %d objects were compared in detail", maxFetchedObjects)
 		}
 		return nil
 	}
@@ -370,7 +370,7 @@ func (c *comparison) notePendingCertificates(s *snapshot.Snapshot, orders []clai
 		}
 	}
 	if len(names) > 0 {
-		c.addNote("certificates are still to come from ACME, and are not compared: %s", strings.Join(slices.Compact(names), ", "))
+		c.addNote("ACME has not issued these certificates yet, so they are not compared: %s", strings.Join(slices.Compact(names), ", "))
 	}
 }
 

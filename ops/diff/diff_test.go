@@ -216,7 +216,7 @@ func TestReportDescribesEdits(t *testing.T) {
 		},
 		"catch-all": { // The rule loses its host.
 			editShop("- host: shop.test\n    http:", "- http:"),
-			"+ host * (any that no other serves)\n",
+			"+ host * (all other hostnames)\n",
 		},
 		"clients": {
 			shopWithIngressAnnotation(`allowlist-source-range: "10.0.0.0/8"`),
@@ -332,7 +332,7 @@ spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 80}]}
 	report := compareManifests(t, d, text)
 	got := strings.Join(report.Notes, "\n")
 	for _, want := range []string{
-		"the daemon has not applied anything yet", "regular expressions are not validated, and taken for good: away",
+		"the daemon has not applied anything yet", "regular expressions could not be validated, and are assumed to be valid: away",
 		"the external name api.example.com is not resolved",
 	} {
 		if !strings.Contains(got, want) {

@@ -113,9 +113,9 @@ func (r *checker) checkReadable(daemon account.Account, path, description string
 		return true
 	}
 	if blocked := blockingPath(daemon, path); blocked != path {
-		fix := fmt.Sprintf("install -o root -g %s -m 0640 %s /etc/headgate/, and name that copy; or chmod o+x %s",
+		fix := fmt.Sprintf("install -o root -g %s -m 0640 %s /etc/headgate/, and use that copy in the configuration; or chmod o+x %s",
 			account.Daemon, shell.Quote(path), shell.Quote(blocked))
-		r.fail("the daemon (user %s) cannot read %s, %s: it may not enter %s", daemon.Name, path, description, blocked).fix(fix)
+		r.fail("the daemon (user %s) cannot read %s, %s: it has no permission to enter %s", daemon.Name, path, description, blocked).fix(fix)
 		return false
 	}
 	quotedPath := shell.Quote(path)

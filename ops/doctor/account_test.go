@@ -106,7 +106,8 @@ func TestSecretFileInInaccessibleFolderFails(t *testing.T) {
 	file := createOwnedFile(t, "kubeconfig", 0o640, rootID, daemonGID)
 	setModeAndOwner(t, filepath.Dir(file), 0o700, rootID, rootID)
 	r.checkSecretFile(file, "credentials")
-	expectFindings(t, r, "fail the daemon (user headgate) cannot read "+file+", credentials: it may not enter "+filepath.Dir(file)+
+	expectFindings(t, r, "fail the daemon (user headgate) cannot read "+file+", credentials: "+
+		"it has no permission to enter "+filepath.Dir(file)+
 		" -> install -o root -g headgate -m 0640 "+file+" /etc/headgate/")
 }
 
@@ -175,8 +176,8 @@ func TestConfigurationMustBeReadableByProxyUser(t *testing.T) {
 	r := newPackagedHostChecker(t)
 	r.ConfigFile = createOwnedFile(t, "headgate.yaml", 0o640, rootID, daemonGID)
 	r.checkConfigReadable()
-	expectFindings(t, r, "fail the user headgate-proxy, whom a unit of the package runs as, cannot read the configuration: "+r.ConfigFile+
-		" is closed to it -> chmod 0644 "+r.ConfigFile)
+	expectFindings(t, r, "fail the service user headgate-proxy cannot read the configuration, because it has no access to "+r.ConfigFile+
+		" -> chmod 0644 "+r.ConfigFile)
 }
 
 // The state folder is first missing, then owned by root, and then owned by the daemon.
@@ -185,8 +186,8 @@ func TestFoldersMustBeAccessibleToDaemon(t *testing.T) {
 	parent := filepath.Dir(createOwnedFile(t, "x", 0o600, rootID, rootID)) // Only the file's folder is needed.
 	dir := filepath.Join(parent, "state")
 	r.checkFolder(dir, privateMode)
-	expectFindings(t, r, "fail "+dir+" does not exist and cannot be made in "+filepath.Dir(dir)+
-		" by the daemon: permission denied -> install -d -m 0750 -o headgate "+dir)
+	expectFindings(t, r, "fail "+dir+" does not exist, and the daemon cannot create it in "+filepath.Dir(dir)+
+		": permission denied -> install -d -m 0750 -o headgate "+dir)
 	if err := os.Mkdir(dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
@@ -205,7 +206,7 @@ func TestFoldersMustBeAccessibleToDaemon(t *testing.T) {
 	}
 	r.lines = nil
 	r.checkFolder(link, privateMode)
-	expectFindings(t, r, "fail "+link+" is a link of user 4711, and should be a folder -> rm "+link)
+	expectFindings(t, r, "fail "+link+" is a symbolic link that user 4711 owns, but should be a folder -> rm "+link)
 
 	// A folder of manifests that only root may enter is reported, too.
 	r.lines = nil

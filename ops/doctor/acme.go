@@ -21,7 +21,7 @@ func (r *checker) checkACMEFiles(context.Context) {
 		if errors.Is(err, fs.ErrPermission) {
 			r.warn("acme.%s: %v", key, err).fix("run headgate check as root, or correct the file's mode")
 		} else if err != nil {
-			r.fail("acme.%s: %v", key, err).fix("correct the file, or its name")
+			r.fail("acme.%s: %v", key, err).fix("correct the file, or its path in the configuration")
 		}
 	}
 	if settings.CAFile != "" {

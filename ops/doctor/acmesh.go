@@ -27,7 +27,7 @@ func (r *checker) checkAcmeSh(settings config.AcmeSh) {
 		r.warn("%v", err).fix("run headgate check as root, or correct the file's mode")
 		return
 	} else if err != nil {
-		r.fail("%v", err).fix("install acme.sh (apt install acme.sh, or unpack it in /opt), and correct the key")
+		r.fail("%v", err).fix("install acme.sh (apt install acme.sh, or unpack it in /opt), and correct the setting")
 		return
 	}
 	if r.checkVisibleToDaemon(installed.Program, "the program acme.sh") {
@@ -43,7 +43,7 @@ func (r *checker) checkAcmeSh(settings config.AcmeSh) {
 	usesSomeCredential := slices.ContainsFunc(credentials, func(v dns01.Variable) bool { return scriptMentions(v.Name) })
 	if len(credentials) > 0 && !usesSomeCredential {
 		r.warn("acme.dns.acmeSh.credentialsFile: %s uses none of the variables in %s", installed.Script, settings.CredentialsFile).
-			fix("write the variables that the first lines of that script list; upper and lower case differ")
+			fix("set the variables that are listed at the top of that script; their names are case-sensitive")
 	}
 	r.checkAcmeShTools(settings.Provider)
 	if len(r.lines) == linesBefore {
@@ -59,7 +59,7 @@ func (r *checker) checkAcmeShCredentials(path string) []dns01.Variable {
 	if errors.Is(err, fs.ErrPermission) {
 		r.warn("acme.dns.acmeSh.credentialsFile: %v", err).fix("run headgate check as root, or correct the file's mode")
 	} else if err != nil {
-		r.fail("acme.dns.acmeSh.credentialsFile: %v", err).fix("correct the file, or its name")
+		r.fail("acme.dns.acmeSh.credentialsFile: %v", err).fix("correct the file, or its path in the configuration")
 	}
 	if r.checkVisibleToDaemon(path, "the credentials of the DNS provider") {
 		r.checkSecretFile(path, "a credential")

@@ -39,7 +39,7 @@ func (r *checker) checkBGP(ctx context.Context) {
 		}
 	}
 	if len(plan.Peers) > 0 && len(plan.PeersOf(host)) == 0 {
-		r.warn("no BGP peer is for this host").fix("add " + host + " to the hosts of a peer in bgp.peers")
+		r.warn("no BGP peer is configured for this host").fix("add " + host + " to the hosts of a peer in bgp.peers")
 	}
 	for _, session := range bgpStatus.Sessions {
 		r.checkBGPSession(ctx, session)

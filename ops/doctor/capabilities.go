@@ -20,9 +20,9 @@ type capability struct {
 
 func vipCapabilities() []capability {
 	return []capability{
-		{name: "CAP_NET_ADMIN", bit: unix.CAP_NET_ADMIN, why: "it takes addresses", required: true},
-		{name: "CAP_NET_RAW", bit: unix.CAP_NET_RAW, why: "it speaks ARP and NDP", required: true},
-		{name: "CAP_SYS_NICE", bit: unix.CAP_SYS_NICE, why: "with the real-time scheduler a busy host is not taken for a dead one"},
+		{name: "CAP_NET_ADMIN", bit: unix.CAP_NET_ADMIN, why: "it is needed to add the VIPs to an interface", required: true},
+		{name: "CAP_NET_RAW", bit: unix.CAP_NET_RAW, why: "it is needed to send ARP and NDP packets", required: true},
+		{name: "CAP_SYS_NICE", bit: unix.CAP_SYS_NICE, why: "without real-time scheduling, a busy host may be declared dead"},
 	}
 }
 
@@ -39,7 +39,7 @@ func (r *checker) checkCapabilities(ctx context.Context) {
 		checked = r.procFS().ByPID(status.PID)
 		processDescription = "the VIP process (PID " + strconv.Itoa(status.PID) + ")"
 	} else if r.Host.UID != 0 {
-		r.warn("no VIP process answers, and what its unit may do is not known to this user").fix("run headgate doctor as root")
+		r.warn("no VIP process answers, and this user cannot check the capabilities of its unit").fix("run headgate doctor as root")
 		return
 	}
 	status, err := checked.Status()

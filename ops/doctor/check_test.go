@@ -112,7 +112,7 @@ const procNetTCP6 = `  sl  local_address                         remote_address 
 func TestFolders(t *testing.T) {
 	r := newTestChecker(t, "")
 	r.checkFolders(t.Context())
-	missing := " does not exist; the daemon makes it"
+	missing := " does not exist; the daemon will create it"
 	expectFindings(t, r, "ok "+r.Config.StateDir+missing, "ok "+r.Config.RuntimeDir+missing, "MiB are left for ")
 	for _, dir := range []string{r.Config.StateDir, r.Config.RuntimeDir} {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
@@ -134,7 +134,7 @@ func TestFolders(t *testing.T) {
 	misconfigured.checkFolders(t.Context())
 	expectFindings(t, misconfigured,
 		"fail "+misconfigured.Config.StateDir+" is open to all users of this host (mode 0755)… -> chmod 0750 "+misconfigured.Config.StateDir,
-		"warn "+misconfigured.Config.RuntimeDir+" is closed to the proxy's workers (mode 0700)… -> chmod 0755 "+misconfigured.Config.RuntimeDir,
+		"warn the proxy's workers cannot enter "+misconfigured.Config.RuntimeDir+" (mode 0700)… -> chmod 0755 "+misconfigured.Config.RuntimeDir,
 		"ok "+misconfigured.Config.RuntimeDir+"/proxy is writable, mode 0750",
 		"fail "+misconfigured.Config.RuntimeDir+"/admin is not a folder -> mv ",
 		"MiB are left for ")
@@ -142,7 +142,7 @@ func TestFolders(t *testing.T) {
 	belowFile := newTestChecker(t, "")
 	file := filepath.Join(writeFileTree(t, map[string]string{"file": ""}), "file")
 	belowFile.checkFolder(file+"/state", privateMode)
-	expectFindings(t, belowFile, "fail "+file+"/state cannot be made: "+file+" is not a folder -> mv "+file)
+	expectFindings(t, belowFile, "fail "+file+"/state cannot be created: "+file+" is not a folder -> mv "+file)
 }
 
 // In managed mode, headgate starts nginx itself, so the hard limit of the current process counts. In external mode, the soft limit of the
@@ -314,8 +314,8 @@ func TestSubnet(t *testing.T) {
 	}
 	for vip, want := range map[string]string{
 		"10.0.0.9":    "ok 10.0.0.9 is in the network 10.0.0.0/24 of eth0",
-		"192.0.2.10":  "fail 192.0.2.10 is in no network of eth0 (IPv4: 10.0.0.0/24)… -> write an address of the interface's network",
-		"2001:db8::1": "fail 2001:db8::1 is in no network of eth0 (IPv6: none)",
+		"192.0.2.10":  "fail 192.0.2.10 is outside the networks of eth0 (IPv4: 10.0.0.0/24)… -> choose a VIP in the interface's network",
+		"2001:db8::1": "fail 2001:db8::1 is outside the networks of eth0 (IPv6: none)",
 	} {
 		r := newTestChecker(t, "")
 		r.reportVIPSubnet(netip.MustParseAddr(vip), "eth0", subnets)
@@ -333,7 +333,8 @@ func TestCapabilities(t *testing.T) {
 	for hexMask, want := range map[string][]string{
 		"0000000000803000": {"ok x has CAP_NET_ADMIN, CAP_NET_RAW, CAP_SYS_NICE"},
 		"0000000000002000": {
-			"fail x lacks CAP_NET_ADMIN: it takes addresses -> write AmbientCapabilities=CAP_NET_ADMIN into headgate-vip.service",
+			"fail x lacks CAP_NET_ADMIN: it is needed to add the VIPs to an interface -> " +
+				"write AmbientCapabilities=CAP_NET_ADMIN into headgate-vip.service",
 			"warn x lacks CAP_SYS_NICE… -> …vip.realtime: false", "ok x has CAP_NET_RAW",
 		},
 	} {
@@ -369,7 +370,7 @@ func TestConflictingServices(t *testing.T) {
 		vips  []string
 		want  []string
 	}{
-		"nothing": {nil, []string{"192.0.2.10"}, []string{"ok no other service gets in the way"}},
+		"nothing": {nil, []string{"192.0.2.10"}, []string{"ok no other service conflicts with headgate"}},
 		"keepalived": {
 			map[string]string{"proc/44/comm": "keepalived\n"}, []string{"192.0.2.10"},
 			[]string{"fail keepalived runs (PID 44)… -> systemctl disable --now keepalived.service"},
@@ -383,7 +384,10 @@ func TestConflictingServices(t *testing.T) {
 		// One warning is about routes, and one about routing policy rules.
 		"networkd": {
 			map[string]string{"run/systemd/netif/links/1": "NETWORK_FILE=/etc/systemd/network/x.network\n"}, []string{"192.0.2.10"},
-			[]string{"warn systemd-networkd has lo… (ManageForeignRoutes is not no)… -> …ManageForeignRoutes=no", "warn systemd-networkd has lo"},
+			[]string{
+				"warn systemd-networkd manages lo… (ManageForeignRoutes is not set to no)… -> …ManageForeignRoutes=no",
+				"warn systemd-networkd manages lo",
+			},
 		},
 		"networkd keeps foreign routes": {
 			map[string]string{
@@ -395,7 +399,7 @@ func TestConflictingServices(t *testing.T) {
 			"run/systemd/netif/links/1":                        "NETWORK_FILE=x\n",
 			"usr/lib/systemd/networkd.conf.d/50-headgate.conf": "[Network]\nManageForeignRoutes=no\nManageForeignRoutingPolicyRules=no\n",
 			"etc/systemd/networkd.conf.d/90-site.conf":         "[DHCP]\nManageForeignRoutes=no\n[Network]\nManageForeignRoutes=yes\n",
-		}, []string{"192.0.2.10"}, []string{"warn systemd-networkd has lo… (ManageForeignRoutes is not no)"}},
+		}, []string{"192.0.2.10"}, []string{"warn systemd-networkd manages lo… (ManageForeignRoutes is not set to no)"}},
 		"networkd does not manage the interface": {
 			map[string]string{"run/systemd/netif/links/1": "ADMIN_STATE=unmanaged\n"}, []string{"192.0.2.10"}, []string{"ok no other service"},
 		},
@@ -423,12 +427,12 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 	_ = closedListener.Close()
 	defer func() { _ = l.Close() }()
 	// `open` accepts connections, and `closed` refuses them.
-	oneUnreachable := "warn 1 of 2 pods are not reached: " + closed.String() + " of a/c on node n2… -> route the pods' network"
+	oneUnreachable := "warn 1 of 2 sampled pods cannot be reached: " + closed.String() + " of a/c on node n2… -> route the pods' network"
 	for want, pods := range map[string][]pod{
 		"ok there is no ready pod": nil,
-		"ok all of 2 pods":         {{open, "n1", "a/b"}, {open, "n2", "a/b"}},
+		"ok all 2 sampled pods":    {{open, "n1", "a/b"}, {open, "n2", "a/b"}},
 		oneUnreachable:             {{open, "n1", "a/b"}, {closed, "n2", "a/c"}},
-		"fail no pod is reached from this host… -> route the pods' network": {{closed, "n2", "a/c"}},
+		"fail this host cannot reach any sampled pod… -> route the pods' network": {{closed, "n2", "a/c"}},
 	} {
 		r := newTestChecker(t, "")
 		r.connectToPods(t.Context(), pods)

@@ -43,7 +43,7 @@ func (r *checker) checkCluster(ctx context.Context, config *rest.Config) {
 	config.QPS = -1 // no client-side rate limit is needed, because the requests are sequential
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
-		r.fail("no client can be made from the kubeconfig: %v", err).fix(r.replaceKubeconfigCommand())
+		r.fail("the kubeconfig cannot be used: %v", err).fix(r.replaceKubeconfigCommand())
 		return
 	}
 	defer client.CloseIdleConnections()
@@ -53,7 +53,7 @@ func (r *checker) checkCluster(ctx context.Context, config *rest.Config) {
 	}
 	clientset, err := kubernetes.NewForConfigAndClient(config, client)
 	if err != nil {
-		r.fail("no client can be made from the kubeconfig: %v", err).fix(r.replaceKubeconfigCommand())
+		r.fail("the kubeconfig cannot be used: %v", err).fix(r.replaceKubeconfigCommand())
 		return
 	}
 	r.warnAboutVersion(kubewatch.CheckGatewayAPI(ctx, clientset))
@@ -86,7 +86,7 @@ func (r *checker) checkAPIServer(ctx context.Context, config *rest.Config, clien
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, base.JoinPath("/version").String(), nil)
 	if err != nil {
-		r.fail("the API server's URL cannot be asked: %v", err).fix("correct the server's URL in the kubeconfig")
+		r.fail("the API server's URL is invalid: %v", err).fix("correct the server's URL in the kubeconfig")
 		return false
 	}
 	request.Header.Set("Accept", "application/json")
@@ -218,7 +218,7 @@ func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interf
 			if apierrors.IsUnauthorized(err) {
 				fix = r.fixForUnauthorized(config.Host)
 			}
-			r.fail("the API server does not say what we may do: %v", err).fix(fix)
+			r.fail("the permissions of the credentials cannot be checked with the API server: %v", err).fix(fix)
 			return
 		}
 		if len(deniedVerbs) == 0 {

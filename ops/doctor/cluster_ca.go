@@ -23,7 +23,7 @@ func (r *checker) checkCARotation(ctx context.Context, config *rest.Config, clie
 	const notFollowed = "a rotation of the cluster's CA will need a new kubeconfig, because the ConfigMap %s/%s cannot be used: %v"
 	switch _, err := kubewatch.ReadCABundle(ctx, config, client, namespace); {
 	case err == nil:
-		r.ok("a rotation of the cluster's CA is followed through the ConfigMap %s/%s", namespace, rbac.RootCAConfigMap)
+		r.ok("headgate can follow a rotation of the cluster's CA, because it can read the ConfigMap %s/%s", namespace, rbac.RootCAConfigMap)
 	case errors.Is(err, kubewatch.ErrCABundleForbidden): // checkPermissions already warns about this
 	case errors.Is(err, kubewatch.ErrCABundleMissing), errors.Is(err, kubewatch.ErrCABundleUnrelated):
 		// The ConfigMap does not exist, or its CA has not issued the API server's certificate. Some clusters are set up that way.

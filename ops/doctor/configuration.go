@@ -20,7 +20,7 @@ import (
 const (
 	fixByReload     = "headgate reload"
 	fixByRestart    = "systemctl restart headgate (the proxy keeps serving meanwhile)"
-	fixByVIPRestart = "systemctl restart headgate-vip, if that was not done since (the VIPs move to another host meanwhile)"
+	fixByVIPRestart = "systemctl restart headgate-vip, unless you have restarted it since the change (the VIPs move to another host meanwhile)"
 )
 
 func (r *checker) checkConfiguration(ctx context.Context) {
@@ -55,7 +55,7 @@ func (r *checker) compareWithDaemon(ctx context.Context, status admin.Status) {
 	daemonReadsCluster := status.Source.Kind == "cluster"
 	configNamesCluster := r.Config.Kubeconfig != ""
 	if daemonReadsCluster != configNamesCluster {
-		r.warn("the running daemon reads %s %s, and the configuration says otherwise", status.Source.Kind, status.Source.Detail).
+		r.warn("the running daemon reads %s %s, but the configuration names another source", status.Source.Kind, status.Source.Detail).
 			fix(fixByRestart)
 	}
 	r.checkPendingChanges(requestCtx, status)
@@ -73,7 +73,7 @@ func (r *checker) checkConfigReadable() {
 		if info, err := os.Stat(blocked); err == nil && !info.IsDir() {
 			fix = "chmod 0644 "
 		}
-		r.fail("the user %s, whom a unit of the package runs as, cannot read the configuration: %s is closed to it", name, blocked).
+		r.fail("the service user %s cannot read the configuration, because it has no access to %s", name, blocked).
 			fix(fix + shell.Quote(blocked))
 	}
 }
@@ -89,7 +89,7 @@ func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) 
 		r.warn("the running daemon (PID %d) cannot read its configuration again: %v", status.PID, err).fix(fixByRestart)
 		return
 	case err != nil:
-		r.warn("the running daemon (PID %d) does not say whether it knows this configuration: %v", status.PID, err).fix(fixByRestart)
+		r.warn("cannot check whether the running daemon (PID %d) has loaded this configuration: %v", status.PID, err).fix(fixByRestart)
 		return
 	}
 	checkedFile, err := filepath.Abs(r.ConfigFile)

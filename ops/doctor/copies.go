@@ -14,7 +14,7 @@ func (r *checker) checkMigratedCopies() {
 	for _, route := range r.objects.HTTPRoutes {
 		if route.Annotations[foreign.OriginalsAnnotation] != "" {
 			fix := "set followOldGateway: true, or detach the copies by removing their annotation " + foreign.OriginalsAnnotation
-			r.warn("copies such as HTTPRoute %s stay open if the access rules of their originals change", route.Key).fix(fix)
+			r.warn("copied routes, such as HTTPRoute %s, stay open when the access rules of the original routes change", route.Key).fix(fix)
 			return
 		}
 	}

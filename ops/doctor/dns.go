@@ -61,7 +61,7 @@ func queryRootZone(ctx context.Context, server netip.AddrPort) error {
 	question.SetQuestion(".", dns.TypeNS)
 	client := dns.Client{Timeout: dnsTimeout}
 	if _, _, err := client.ExchangeContext(ctx, question, server.String()); err != nil {
-		return fmt.Errorf("ask for the root: %w", err)
+		return fmt.Errorf("query the root zone: %w", err)
 	}
 	return nil
 }

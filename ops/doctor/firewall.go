@@ -30,7 +30,7 @@ func (r *checker) firewallFix(ctx context.Context, openings []firewall.Opening, 
 		return "open " + description + "; as root, headgate doctor prints the command"
 	}
 	return "open " + description +
-		": this host has no firewall that drops by default or by port, so look at 'nft list ruleset', at the other host, and at the network"
+		": no firewall rule that drops this traffic was found on this host, so check 'nft list ruleset', the other host, and the network"
 }
 
 // anyAddressOf returns 0.0.0.0 or ::, depending on the family of a. In a firewall rule, it stands for all clients.
@@ -117,7 +117,7 @@ func (r *checker) openingsBetweenHosts(ctx context.Context) []firewall.Opening {
 func (r *checker) firewallFixForOtherHosts(ctx context.Context) string {
 	chains, _ := r.firewallChains(ctx) // after an error, the fix just has no command
 	if command := chains.OpenCommand(r.openingsBetweenHosts(ctx)); command != "" {
-		return "open " + r.describePortsBetweenHosts() + "; on each host with the firewall of this one: " + command
+		return "open " + r.describePortsBetweenHosts() + "; on each host that has the same firewall as this one, run: " + command
 	}
 	return "open " + r.describePortsBetweenHosts() + "; headgate doctor on a host with a firewall prints the command"
 }

@@ -74,7 +74,7 @@ func (r *checker) reportUntrustedSymlink(path string) bool {
 	if !isSymlink || s.Uid == 0 {
 		return false
 	}
-	r.fail("%s is a link of user %d, and should be a folder", path, s.Uid).fix("rm " + shell.Quote(path))
+	r.fail("%s is a symbolic link that user %d owns, but should be a folder", path, s.Uid).fix("rm " + shell.Quote(path))
 	return true
 }
 
@@ -82,7 +82,7 @@ func (r *checker) checkMissingFolder(path string, wantedMode fs.FileMode) {
 	parent := nearestExisting(path)
 	info, err := os.Stat(parent)
 	if err == nil && !info.IsDir() {
-		r.fail("%s cannot be made: %s is not a folder", path, parent).fix("mv " + shell.Quote(parent) + " " + shell.Quote(parent+".old"))
+		r.fail("%s cannot be created: %s is not a folder", path, parent).fix("mv " + shell.Quote(parent) + " " + shell.Quote(parent+".old"))
 		return
 	}
 	if err == nil {
@@ -93,11 +93,11 @@ func (r *checker) checkMissingFolder(path string, wantedMode fs.FileMode) {
 		if _, ok := r.daemonAccount(); ok {
 			owner = account.Daemon
 		}
-		r.fail("%s does not exist and cannot be made in %s by the daemon: %v", path, parent, err).
+		r.fail("%s does not exist, and the daemon cannot create it in %s: %v", path, parent, err).
 			fix(fmt.Sprintf("install -d -m %04o -o %s %s", wantedMode, owner, shell.Quote(path)))
 		return
 	}
-	r.ok("%s does not exist; the daemon makes it", path)
+	r.ok("%s does not exist; the daemon will create it", path)
 }
 
 func (r *checker) checkExistingFolder(path string, mode, wantedMode fs.FileMode) {
@@ -116,7 +116,7 @@ func (r *checker) checkExistingFolder(path string, mode, wantedMode fs.FileMode)
 		r.fail("%s is open to all users of this host (mode %04o): it holds keys or sockets", path, mode).
 			fix("chmod 0750 " + shell.Quote(path))
 	case wantedMode == traversableMode && mode&executeForOthers == 0:
-		r.warn("%s is closed to the proxy's workers (mode %04o), which pass through", path, mode).fix("chmod 0755 " + shell.Quote(path))
+		r.warn("the proxy's workers cannot enter %s (mode %04o), but need the files below it", path, mode).fix("chmod 0755 " + shell.Quote(path))
 	default:
 		r.ok("%s is writable, mode %04o", path, mode)
 	}

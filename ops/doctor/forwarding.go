@@ -35,7 +35,8 @@ func (r *checker) checkForwarding(ctx context.Context) {
 	// host B owns the service address, the packets reach the wrong host.
 	hasOtherHosts := len(r.Config.Gossip.Peers) > 0
 	if serviceStatus.OffLink != "" && hasOtherHosts && len(r.Config.VIP.All()) > 0 {
-		r.warn("the service address %s lies in no network of this host, and may be on another host than the VIP", serviceStatus.OffLink).
+		r.warn("the service address %s is outside the networks of this host, and its owner may differ from the owner of the VIP",
+			serviceStatus.OffLink).
 			fix("if the router routes this address to a VIP, write vip.routed: [{to: BLOCK, via: VIP}] on all hosts; " +
 				"if the address is in a subnet of the router on this link, set an interface for the address's pool")
 	}
@@ -57,7 +58,7 @@ func (r *checker) checkForwarding(ctx context.Context) {
 		r.reportVIPConditions(statusWithoutVIPs.AllConditions())
 	}
 	if len(r.lines) == linesBefore {
-		r.ok("no forward chain of a firewall and no kernel setting stands in the way of TCP and UDP services")
+		r.ok("TCP and UDP services are not blocked by a firewall's forward chain or by a kernel setting")
 	}
 }
 
@@ -90,9 +91,10 @@ func (r *checker) checkForwardChains(ctx context.Context, apiServers []vipclient
 		case drops.InARow == 0: // Forwarding works again.
 			continue
 		case familyHasDropPolicy:
-			r.fail("%s: the last %d packets, and %s drops forwarded packets by default", drops, drops.InARow, shortList(suspects)).fix(fix)
+			r.fail("%s: the last %d packets were dropped, and %s drops forwarded packets by default", drops, drops.InARow, shortList(suspects)).
+				fix(fix)
 		default:
-			r.warn("%s: the last %d packets, and none has passed since", drops, drops.InARow).fix(fix)
+			r.warn("%s: the last %d packets were dropped, and none has passed since", drops, drops.InARow).fix(fix)
 		}
 		reportedChains = append(reportedChains, suspects...)
 	}
@@ -112,7 +114,8 @@ func (r *checker) checkForwardChains(ctx context.Context, apiServers []vipclient
 			fix = "if the port has direct server return, accept untracked packets in " + shortList(droppingChains) +
 				", where outgoing packets are dropped by default; otherwise " + fix
 		}
-		r.fail("%s, and no forward chain of this host has dropped a packet: the pods do not accept it, or their replies do not come back",
+		r.fail("%s, and no forward chain of this host has dropped a packet: "+
+			"the pods do not accept the connection, or their replies do not come back",
 			unexplainedFailures.describeFailure()).
 			fix(fix)
 	}
@@ -131,7 +134,7 @@ func (r *checker) checkBlockedPorts(ctx context.Context) {
 		})
 	})
 	if len(ports) > 0 {
-		r.warn("a firewall has stopped the connections to %s of the service addresses, which a process on this host serves",
+		r.warn("a firewall has blocked connections to %s on the service addresses, although a process on this host listens there",
 			portList(ports)).
 			fix(r.fixForClientPorts(ctx, ports))
 	}

@@ -46,17 +46,17 @@ func (r *checker) checkGossip(ctx context.Context) {
 	if secretErr != nil {
 		r.fail("%v", secretErr).
 			fix("headgate gossip genkey --out " + shell.Quote(g.KeyFile) +
-				" on one host and a copy on the others, or headgate join STRING; chgrp headgate and chmod 0640 on the file")
+				" on one host, and copy the file to the others (or use headgate join STRING); then run chgrp headgate and chmod 0640 on the file")
 	} else {
-		r.ok("the secret of the hosts can be read: key %s", secret.ID())
-		r.checkSecretFile(g.KeyFile, "the secret of the hosts")
+		r.ok("the gossip secret can be read: key %s", secret.ID())
+		r.checkSecretFile(g.KeyFile, "the gossip secret")
 	}
 	status, statusErr := gossip.FetchStatus(ctx, vipclient.PathsOf(r.Config).Socket)
 	if statusErr == nil {
 		r.reportMembers(ctx, status)
 		return
 	}
-	r.ok("no VIP process runs on this host: the other hosts are asked from here")
+	r.ok("no VIP process runs on this host: this check contacts the other hosts directly")
 	r.checkGossipPorts()
 	if secretErr != nil {
 		return
@@ -98,7 +98,7 @@ func (r *checker) readKeyring() (secrets []gossip.Secret, err error) {
 
 func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 	if status.Clash != "" {
-		r.fail("%s", status.Clash).fix("write another gossip.host on one of them, and restart headgate-vip there")
+		r.fail("%s", status.Clash).fix("change gossip.host on one of the two hosts, and restart headgate-vip there")
 	}
 	for _, c := range status.Conditions {
 		if c.Kind == gossip.Unreachable {
@@ -154,11 +154,11 @@ func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peerNa
 	case gossip.RetiredKey:
 		return "copy gossip.keyring from the stateDir of another edge host, as gossip.keyFile"
 	case gossip.BehindKey:
-		return "headgate gossip rotate-key --finish, once it has the key"
+		return "headgate gossip rotate-key --finish, once that host has the new key"
 	case gossip.OtherCluster:
 		return "write the same gossip.group on all hosts"
 	case gossip.NameClash:
-		return "write another gossip.host on one of them"
+		return "change gossip.host on one of the two hosts"
 	case gossip.UDPBlocked:
 		return r.firewallFixForOtherHosts(ctx)
 	case gossip.JoinFailed:
@@ -198,7 +198,7 @@ func (r *checker) checkGossipPorts() {
 		}
 	}
 	if len(free) > 0 {
-		r.ok("free, TCP and UDP: %s", strings.Join(free, ", "))
+		r.ok("these ports are free for TCP and UDP: %s", strings.Join(free, ", "))
 	}
 }
 
@@ -259,7 +259,7 @@ func (r *checker) contactPeers(ctx context.Context, peers []peer, secret gossip.
 			r.fail("%s", describeMismatch(p, result.agreement, r.Config.Gossip.Cluster, secret)).
 				fix(r.fixForGossipProblem(ctx, result.agreement.Kind, p.name))
 		case result.heartbeatErr != nil:
-			r.fail("%s has our key, and the port of its heartbeats is closed: %v", p, result.heartbeatErr).
+			r.fail("%s has the right key, but its heartbeat port is closed: %v", p, result.heartbeatErr).
 				fix(r.firewallFixForOtherHosts(ctx))
 		default:
 			r.ok("%s is host %s of the group %s, with our key", p, result.agreement.Host, result.agreement.Cluster)
@@ -270,13 +270,13 @@ func (r *checker) contactPeers(ctx context.Context, peers []peer, secret gossip.
 func describeMismatch(p peer, a gossip.Agreement, groupName string, secret gossip.Secret) string {
 	switch a.Kind {
 	case gossip.OtherCluster:
-		return fmt.Sprintf("%s says that it is host %q of the group %q, and ours is %q", p, a.Host, a.Cluster, groupName)
+		return fmt.Sprintf("%s is host %q of the group %q, but this host's group is %q", p, a.Host, a.Cluster, groupName)
 	case gossip.RetiredKey:
-		return fmt.Sprintf("%s says that our key %s was retired by a rotation", p, secret.ID())
+		return fmt.Sprintf("%s reports that this host's key %s was retired by a rotation", p, secret.ID())
 	case gossip.WrongKey:
-		return fmt.Sprintf("%s says that it is host %q with the key %s, and ours is %s", p, a.Host, a.KeyID, secret.ID())
+		return fmt.Sprintf("%s is host %q with the key %s, but this host's key is %s", p, a.Host, a.KeyID, secret.ID())
 	default:
-		return fmt.Sprintf("%s gives an answer that this version does not know", p)
+		return fmt.Sprintf("%s sent a response that this version of headgate does not understand", p)
 	}
 }
 

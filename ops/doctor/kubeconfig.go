@@ -35,7 +35,7 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 	r.ok("%s can be read: API server %s", file, clientConfig.Host)
 	r.checkKubeconfigFiles(file, clientConfig)
 	if clientConfig.Insecure {
-		r.warn("insecure-skip-tls-verify: whoever is between here and the API server can read Secrets").
+		r.warn("insecure-skip-tls-verify: anyone on the network path to the API server can read Secrets").
 			fix("write certificate-authority-data into " + file)
 	}
 	r.checkCredentials(clientConfig)
@@ -131,7 +131,7 @@ func (r *checker) checkCredentials(clientConfig *rest.Config) {
 func (r *checker) checkClientCertificate(clientConfig *rest.Config) {
 	pair, err := tls.X509KeyPair(clientConfig.CertData, clientConfig.KeyData)
 	if err != nil {
-		r.fail("the client certificate cannot be used: %v", err).fix("write the certificate and the key that belong together")
+		r.fail("the client certificate cannot be used: %v", err).fix("put a certificate and its matching key into the kubeconfig")
 		return
 	}
 	leaf, err := x509.ParseCertificate(pair.Certificate[0])
@@ -140,7 +140,7 @@ func (r *checker) checkClientCertificate(clientConfig *rest.Config) {
 		return
 	}
 	if now := r.Host.Now(); now.Before(leaf.NotBefore) {
-		r.fail("the client certificate is not valid before %s, and it is %s here", formatTime(leaf.NotBefore), formatTime(now)).
+		r.fail("the client certificate is not valid before %s, but this host's clock shows %s", formatTime(leaf.NotBefore), formatTime(now)).
 			fix("set the clock of this host (timedatectl set-ntp true)")
 		return
 	}

@@ -41,7 +41,8 @@ func (r *checker) checkOpenFileLimit(context.Context) {
 		r.ok("%s may open %d files, and %d connections per worker need %d", limitOwner, limit, connections, wanted)
 		return
 	}
-	r.warn("%s may open %d files, and %d connections per worker (each with one to an endpoint) need %d: the rest is refused", limitOwner,
+	r.warn("%s may open only %d files, but %d connections per worker need %d, including those to endpoints: "+
+		"connections beyond the limit are refused", limitOwner,
 		limit, connections, wanted).
 		fix("write LimitNOFILE=" + strconv.FormatUint(wanted, 10) + " into " + unit + ", or a smaller proxy.workerConnections")
 }

@@ -81,7 +81,7 @@ func (r *checker) reportPortInUse(address netip.AddrPort, h holder) {
 func (r *checker) reportUnknownPortOwner(address netip.AddrPort) {
 	h, ok := nginxproc.HolderOf(address)
 	if r.Host.Root != "" || !ok { // Root is set only in tests, which must not report the real host's processes.
-		r.fail("%s is taken by another process", address).fix("run headgate check as root to see by whom")
+		r.fail("%s is taken by another process", address).fix("run headgate check as root to see which process")
 		return
 	}
 	r.fail("%s is taken by %s", address, h).fix(h.Remedy())
@@ -141,13 +141,13 @@ func (r *checker) checkPrivilegedPorts(addresses []netip.AddrPort) {
 	case r.Host.UID == 0 || r.hasBindCapability():
 		r.ok("ports below %d (%s) can be opened", firstUnprivileged, strings.Join(privileged, ", "))
 	case r.Config.Proxy.Mode == config.External:
-		r.warn("ports below %d (%s) need root or CAP_NET_BIND_SERVICE in the proxy's unit, which this user cannot look into",
+		r.warn("ports below %d (%s) need root or CAP_NET_BIND_SERVICE in the proxy's unit, and this user cannot check that unit",
 			firstUnprivileged, strings.Join(privileged, ", ")).
 			fix("run headgate check as root")
 	default:
 		r.fail("ports below %d (%s) need root or CAP_NET_BIND_SERVICE, and this user (UID %d) has neither", firstUnprivileged,
 			strings.Join(privileged, ", "), r.Host.UID).
-			fix("run headgate as root, or write ports from " + strconv.Itoa(firstUnprivileged) + " on in listeners")
+			fix("run headgate as root, or write ports from " + strconv.Itoa(firstUnprivileged) + " upwards in listeners")
 	}
 }
 

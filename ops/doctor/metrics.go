@@ -21,7 +21,7 @@ func (r *checker) checkRemoteMetrics(context.Context) {
 	r.checkMetricsAddress(address)
 	r.checkMetricsTLSFiles()
 	if len(r.lines) == linesBefore {
-		r.ok("%s is for Prometheus; a firewall must open it to metrics.remote.allow", address)
+		r.ok("Prometheus scrapes %s; any firewall must let the addresses in metrics.remote.allow reach it", address)
 	}
 }
 
@@ -56,6 +56,6 @@ func (r *checker) checkMetricsTLSFiles() {
 	case errors.Is(err, fs.ErrPermission):
 		r.warn("%v", err).fix("run headgate check as root")
 	case err != nil:
-		r.fail("%v", err).fix("correct the file, or its name under metrics.remote")
+		r.fail("%v", err).fix("correct the file, or its path under metrics.remote")
 	}
 }

@@ -66,7 +66,7 @@ func (r *checker) reportMTU(p peer, measured int, err error) {
 		if measured < minGossipMTU {
 			advice = fmt.Sprintf("fix the MTU on the path: gossip needs %d", minGossipMTU)
 		}
-		r.fail("packets of %d bytes do not reach %s; the largest that do have %d", wanted, p, measured).fix(advice)
+		r.fail("packets of %d bytes do not reach %s; the largest size that arrives is %d", wanted, p, measured).fix(advice)
 	default:
 		r.ok("packets of %d bytes reach %s", wanted, p)
 	}

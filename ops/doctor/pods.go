@@ -41,7 +41,7 @@ func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 		list, err := client.DiscoveryV1().EndpointSlices(n).List(listCtx, metav1.ListOptions{Limit: maxSlices})
 		cancel()
 		if err != nil {
-			r.warn("no pods are tried: their addresses cannot be read: %v", err).fix(r.bootstrapCommand())
+			r.warn("no pods are tested, because their addresses cannot be read: %v", err).fix(r.bootstrapCommand())
 			return
 		}
 		for i := range list.Items {
@@ -124,11 +124,11 @@ func (r *checker) connectToPods(ctx context.Context, pods []pod) {
 		"or give the Services the type NodePort"
 	switch {
 	case len(reached) == 0:
-		r.fail("no pod is reached from this host: %s", strings.Join(unreachable, "; ")).fix(fix)
+		r.fail("this host cannot reach any sampled pod: %s", strings.Join(unreachable, "; ")).fix(fix)
 	case len(unreachable) > 0:
-		r.warn("%d of %d pods are not reached: %s", len(unreachable), len(pods), strings.Join(unreachable, "; ")).
+		r.warn("%d of %d sampled pods cannot be reached: %s", len(unreachable), len(pods), strings.Join(unreachable, "; ")).
 			fix(fix + "; or check the health of the pods")
 	default:
-		r.ok("all of %d pods on as many nodes as there are were reached: %s", len(pods), strings.Join(reached, ", "))
+		r.ok("all %d sampled pods accept connections: %s", len(pods), strings.Join(reached, ", "))
 	}
 }

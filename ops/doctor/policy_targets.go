@@ -17,7 +17,7 @@ func (r *checker) checkPolicyTargets() {
 			isMissing := isKnownKind && kind.Find(r.objects, target.Key) == nil
 			if isMissing {
 				fix := fmt.Sprintf("correct policies[%d].targets, unless the object is still to be created", i)
-				r.warn("the target %s does not exist, so its entry of policies protects nothing there", targetName).fix(fix)
+				r.warn("the target %s does not exist, so the entry in policies does not protect it", targetName).fix(fix)
 			}
 		}
 	}

@@ -80,8 +80,8 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 		return
 	}
 	for _, host := range slices.Sorted(maps.Keys(result.QueryErrorsByHost)) {
-		r.warn("not tried: %s cannot be asked to connect to this host: %s", host, result.QueryErrorsByHost[host]).
-			fix("headgate doctor on " + host + " connects to this host, unless it is of an older release")
+		r.warn("not tried: asking %s to connect to this host has failed: %s", host, result.QueryErrorsByHost[host]).
+			fix("headgate doctor on " + host + " tests the connection to this host, unless that host runs an older release")
 	}
 	r.reportInbound(ctx, result.Inbound)
 	r.reportDaemonPorts(ctx, result.Inbound)
@@ -155,7 +155,7 @@ func (r *checker) reportHostIPFailures(ctx context.Context, inbound attempts) {
 		listeners := slices.DeleteFunc(slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS), func(l netip.AddrPort) bool {
 			return !slices.ContainsFunc(failedOnHostIP, func(a vipclient.Attempt) bool { return a.Address.Port() == l.Port() })
 		})
-		r.warn("%s on this host: unless the firewall treats the VIPs differently, no client can while they are here",
+		r.warn("%s on this host: unless the firewall treats the VIPs differently, clients cannot connect either while this host owns the VIPs",
 			failedOnHostIP.describeFailure()).
 			fix(r.fixForClientPorts(ctx, listeners))
 	}

@@ -22,7 +22,7 @@ func (r *checker) checkProgram(key, path string) {
 		r.warn("%s: %v", key, err).fix("run headgate check as root, or correct the file's mode")
 		return
 	} else if err != nil {
-		r.fail("%s: %v", key, err).fix("correct the file, or its name")
+		r.fail("%s: %v", key, err).fix("correct the file, or its path in the configuration")
 		return
 	}
 	daemon, hasDaemonAccount := r.daemonAccount()
@@ -30,7 +30,7 @@ func (r *checker) checkProgram(key, path string) {
 		return
 	}
 	quotedPath := shell.Quote(path)
-	installFix := "install -o root -g " + account.Daemon + " -m 0750 " + quotedPath + " /etc/headgate/, and name that copy"
+	installFix := "install -o root -g " + account.Daemon + " -m 0750 " + quotedPath + " /etc/headgate/, and use that copy in the configuration"
 	// A script needs both read and execute permission, while a binary needs only execute permission.
 	if errors.Is(accessAs(daemon, path, unix.R_OK|unix.X_OK), unix.EACCES) && !runsAsBinary(daemon, path) {
 		if folder := blockingPath(daemon, path); folder != path {

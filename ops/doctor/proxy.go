@@ -64,7 +64,7 @@ func (r *checker) checkProxy(ctx context.Context) {
 		r.checkTestWorker(ctx, nginx)
 	case bindDenied && r.Host.UID != 0:
 		// This may be harmless, because nginx may be started by another user. checkListeners reports whether the ports need privileges.
-		r.warn("nginx was not asked for the whole configuration: this user may not take its ports").fix("run headgate check as root")
+		r.warn("the full nginx configuration was not tested, because this user may not bind its ports").fix("run headgate check as root")
 	case isConfErr:
 		r.fail("%v", err).fix(r.fixForNginxError(confErr.Message))
 	default:
@@ -94,7 +94,7 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 		_, command, _ := strings.Cut(r.describeProcess(pid).commandLine, "master process ")
 		runningBinary, _, _ := strings.Cut(command, " ")
 		if runningBinary != "" && !nginxproc.SameProgram(runningBinary, nginx.Binary) {
-			r.fail("%s runs (PID %d), but %s should; the restart refuses no request", runningBinary, pid, nginx.Binary).
+			r.fail("%s is running (PID %d) instead of %s; a restart switches over without refusing requests", runningBinary, pid, nginx.Binary).
 				fix("systemctl restart headgate-proxy headgate")
 			return
 		}
@@ -105,12 +105,12 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	others := strings.Join(nginx.Others, ", ")
 	switch nginx.Reason {
 	case nginxproc.IsConfigured:
-		r.ok("%s is used and not %s: proxy.binary names it", nginx.Binary, others)
+		r.ok("%s is used instead of %s, because proxy.binary says so", nginx.Binary, others)
 	case nginxproc.IsCurrent: // The binary was chosen only because it is already in use. Others[0] comes first in the search order.
-		r.warn("%s is used until this host boots, and %s from then on, which was installed meanwhile", nginx.Binary, nginx.Others[0]).
-			fix("write proxy.binary, with the one that you want, and systemctl restart headgate-proxy headgate")
+		r.warn("%s is in use now, but after the next reboot the newly installed %s will be used", nginx.Binary, nginx.Others[0]).
+			fix("set proxy.binary to the one that you want, and run systemctl restart headgate-proxy headgate")
 	case nginxproc.IsFirst:
-		r.ok("%s is used and not %s: OpenResty is preferred to nginx, unless proxy.binary names another", nginx.Binary, others)
+		r.ok("%s is used instead of %s: OpenResty is preferred to nginx, unless proxy.binary names another", nginx.Binary, others)
 	}
 }
 
@@ -129,7 +129,7 @@ func (r *checker) fixForNginxError(message string) string {
 	case strings.Contains(message, "dlopen()"):
 		return r.installProxyFix()
 	case strings.Contains(message, "bind()"):
-		return "see the lines on listeners"
+		return "see the findings about listeners in this report"
 	case strings.Contains(message, `open() "`+assemble.LogDir+"/"):
 		return "systemd-tmpfiles --create headgate.conf, which repairs " + assemble.LogDir + "; then headgate reload"
 	case r.Config.AccessLog.Path != "" && strings.Contains(message, `open() "`+r.Config.AccessLog.Path):

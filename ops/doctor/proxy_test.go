@@ -67,15 +67,15 @@ func TestChoiceOfProxyBinaryIsExplained(t *testing.T) {
 		{nginxproc.Installation{Binary: nginx}, nil},
 		{
 			nginxproc.Installation{Binary: openResty, Others: []string{nginx}},
-			[]string{"ok " + openResty + " is used and not " + nginx + ": OpenResty is preferred to nginx"},
+			[]string{"ok " + openResty + " is used instead of " + nginx + ": OpenResty is preferred to nginx"},
 		},
 		{
 			nginxproc.Installation{Binary: nginx, Others: []string{openResty}, Reason: nginxproc.IsConfigured},
-			[]string{"ok " + nginx + " is used and not " + openResty + ": proxy.binary names it"},
+			[]string{"ok " + nginx + " is used instead of " + openResty + ", because proxy.binary says so"},
 		},
 		{
 			nginxproc.Installation{Binary: nginx, Others: []string{openResty}, Reason: nginxproc.IsCurrent},
-			[]string{"warn " + nginx + " is used until this host boots… -> write proxy.binary"},
+			[]string{"warn " + nginx + " is in use now, but after the next reboot… -> set proxy.binary"},
 		},
 	} {
 		r.lines = nil
@@ -91,7 +91,8 @@ func TestChoiceOfProxyBinaryIsExplained(t *testing.T) {
 	r.reportBinaryChoice(nginxproc.Installation{Binary: nginx})
 	expectFindings(t, r)
 	r.reportBinaryChoice(nginxproc.Installation{Binary: openResty, Others: []string{nginx}})
-	expectFindings(t, r, "fail "+nginx+" runs (PID 700), but "+openResty+" should… -> systemctl restart headgate-proxy headgate")
+	expectFindings(t, r, "fail "+nginx+" is running (PID 700) instead of "+openResty+
+		"; a restart… -> systemctl restart headgate-proxy headgate")
 }
 
 func TestProxyLacksFeatures(t *testing.T) {

@@ -36,7 +36,7 @@ func (r *checker) reportReachability(report reach.Report) {
 	const detailsCommand = "headgate reach"
 	// FreezeReason holds a message if most nodes became unreachable at once, which points to a fault of this host.
 	if report.FreezeReason != "" {
-		r.fail("%s: their endpoints are kept, and this host is graded down", report.FreezeReason).
+		r.fail("%s: their endpoints are kept, and this host's health grade is lowered", report.FreezeReason).
 			fix("check the link of this host to the nodes")
 	}
 	for _, note := range report.Notes {
@@ -146,7 +146,8 @@ func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Inte
 		}
 	}
 	if len(routedNodes) > 0 {
-		r.ok("once it runs, headgate adds the routes that the pods on %s need; headgate reach then shows the probes", joinFirstFew(routedNodes))
+		r.ok("once the daemon runs, headgate adds the routes that the pods on %s need; headgate reach then shows the probes",
+			joinFirstFew(routedNodes))
 	}
 	return toTest
 }

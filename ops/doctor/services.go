@@ -20,9 +20,9 @@ type conflictingService struct {
 
 func conflictingServices() []conflictingService {
 	return []conflictingService{
-		{process: "keepalived", unit: "keepalived.service", effect: "moves addresses of its own between hosts", takesVIPs: true},
-		{process: "ucarp", unit: "ucarp.service", effect: "moves addresses of its own between hosts", takesVIPs: true},
-		{process: "corosync", unit: "corosync.service", effect: "may move addresses of its own between hosts"},
+		{process: "keepalived", unit: "keepalived.service", effect: "also moves IP addresses between hosts", takesVIPs: true},
+		{process: "ucarp", unit: "ucarp.service", effect: "also moves IP addresses between hosts", takesVIPs: true},
+		{process: "corosync", unit: "corosync.service", effect: "may also move IP addresses between hosts"},
 		{process: "haproxy", unit: "haproxy.service", effect: "may take the ports of the listeners"},
 	}
 }
@@ -37,20 +37,20 @@ func (r *checker) checkConflictingServices(context.Context) {
 		isRunning := pids[s.process] != 0
 		switch {
 		case isRunning && s.takesVIPs && len(r.Config.VIP.All()) > 0:
-			r.fail("%s runs (PID %d) and %s: two of them fight over one VIP", s.process, pids[s.process], s.effect).
+			r.fail("%s runs (PID %d) and %s: it may compete with headgate for the same VIP", s.process, pids[s.process], s.effect).
 				fix("systemctl disable --now " + s.unit)
 		case isRunning:
 			r.warn("%s runs (PID %d): it %s", s.process, pids[s.process], s.effect).
-				fix("systemctl disable --now " + s.unit + ", unless it is meant")
+				fix("systemctl disable --now " + s.unit + ", unless you need it")
 		case isEnabled:
-			r.warn("%s starts when this host boots: it %s", s.unit, s.effect).fix("systemctl disable " + s.unit + ", unless it is meant")
+			r.warn("%s starts when this host boots: it %s", s.unit, s.effect).fix("systemctl disable " + s.unit + ", unless you need it")
 		}
 	}
 	if len(r.Config.VIP.All()) > 0 {
 		r.checkNetworkd()
 	}
 	if len(r.lines) == linesBefore {
-		r.ok("no other service gets in the way")
+		r.ok("no other service conflicts with headgate")
 	}
 }
 
@@ -87,8 +87,8 @@ func (r *checker) checkNetworkdSettings(iface string) {
 			continue
 		}
 		r.warn(
-			"systemd-networkd has %s and removes routes and rules of others (%s is not no): connections that were open at a move are cut when it "+
-				"is reconfigured", iface, key).
+			"systemd-networkd manages %s, and removes routes and rules of other programs (%s is not set to no): "+
+				"when it reconfigures the interface, connections that were open during a VIP move are cut", iface, key).
 			fix(`install -d /etc/systemd/networkd.conf.d && printf '[Network]\n` + key + `=no\n' > /etc/systemd/networkd.conf.d/50-headgate-` +
 				strings.ToLower(key) + `.conf && systemctl restart systemd-networkd`)
 	}

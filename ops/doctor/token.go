@@ -28,7 +28,8 @@ func (r *checker) checkTokenExposure(ctx context.Context, client kubernetes.Inte
 	r.area = "token"
 	// A token that is bound to a Secret becomes invalid when that Secret is deleted.
 	if secret, bound := kubewatch.BoundSecret(config); bound {
-		r.ok("the token can be revoked by itself: kubectl -n %s delete secret %s", shell.Quote(secret.Namespace), shell.Quote(secret.Name))
+		r.ok("this token can be revoked without affecting others: kubectl -n %s delete secret %s",
+			shell.Quote(secret.Namespace), shell.Quote(secret.Name))
 	} else if hasHostTokens(ctx, client, rbac.Account(kubewatch.AccountOf(config))) {
 		r.warn("this host has a shared token, but the cluster has a token for each host: " +
 			"if this host is lost, deleting its Secret revokes nothing").

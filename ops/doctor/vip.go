@@ -88,7 +88,7 @@ func (r *checker) checkVIPInterface(name string) (*net.Interface, bool) {
 // addresses. A VIP that is configured with a prefix length, such as 192.0.2.10/24, adds its own subnet and always passes.
 func (r *checker) checkVIPSubnet(vip netip.Prefix, link *net.Interface) {
 	if hasOwnSubnet := vip.Bits() < vip.Addr().BitLen(); hasOwnSubnet {
-		r.ok("%s brings its network to %s", vip, link.Name)
+		r.ok("%s has a prefix length, so it adds its own network to %s", vip, link.Name)
 		return
 	}
 	addresses, err := link.Addrs()
@@ -140,9 +140,9 @@ func (r *checker) reportVIPSubnet(vip netip.Addr, iface string, subnets []netip.
 	if len(networks) > 0 {
 		networkList = strings.Join(networks, ", ")
 	}
-	r.fail("%s is in no network of %s (%s: %s): neighbours do not look for it there", vip, iface, family, networkList).
-		fix("write an address of the interface's network, the interface of its network, or with a prefix (" + vip.String() +
-			"/24) if the VIP brings a network of its own")
+	r.fail("%s is outside the networks of %s (%s: %s), so neighbours on that link will not find it", vip, iface, family, networkList).
+		fix("choose a VIP in the interface's network, or the interface that is in the VIP's network; or add a prefix length (" + vip.String() +
+			"/24) if the VIP has a network of its own")
 }
 
 type vipCheck struct {
@@ -297,35 +297,35 @@ func (c vipCheck) probeForHolder(ctx context.Context, group config.VIPGroup, ip 
 	mac, answered, err := c.Host.Probe(ctx, link.Name, ip)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		c.warn("who has %s is not known: this user may not ask on %s", ip, link.Name).fix("run headgate doctor as root")
+		c.warn("cannot check which machine has %s: this user may not send probes on %s", ip, link.Name).fix("run headgate doctor as root")
 	case err != nil:
-		c.warn("who has %s is not known: %v", ip, err).fix("headgate vip status")
+		c.warn("cannot check which machine has %s: %v", ip, err).fix("headgate vip status")
 	case answered:
 		c.identifyResponder(ctx, group, ip, link, mac)
 	case c.status != nil && c.ownerOf(group.Name) != "" && c.ownerOf(group.Name) != string(c.status.Host):
 		// Nobody has answered, although the VIP process believes that another host owns the VIP.
-		c.warn("%s is at %s, which does not answer for it on %s", ip, c.ownerOf(group.Name), link.Name).
+		c.warn("%s is owned by %s, but that host does not answer for the address on %s", ip, c.ownerOf(group.Name), link.Name).
 			fix("check whether both hosts are on one link (VLAN, switch)")
 	default:
-		c.ok("nobody has %s", ip)
+		c.ok("no machine answers for %s", ip)
 	}
 }
 
 func (c vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, ip netip.Addr, link *net.Interface, mac net.HardwareAddr) {
 	if c.status != nil {
 		if owner := c.ownerOf(group.Name); owner != "" {
-			c.ok("%s is at %s (hardware address %s)", ip, owner, mac)
+			c.ok("%s is on host %s (hardware address %s)", ip, owner, mac)
 			return
 		}
 		// The VIP has no known owner. The responder may be an edge host that has dropped out of the group, for example because it has the wrong
 		// key. EdgeHostAt recognizes such a host by its rejected heartbeats, and MissesHosts confirms that the group is incomplete.
 		if host := c.status.EdgeHostAt(mac.String()); host != "" && c.status.MissesHosts() {
-			c.ok("%s is at the edge host %q (hardware address %s), which is not in the group", ip, host, mac)
+			c.ok("%s is on the edge host %q (hardware address %s), which is not in the group", ip, host, mac)
 			return
 		}
 	}
 	if name := c.findPeerByMAC(ctx, link, mac); name != "" {
-		c.ok("%s is at %s (hardware address %s)", ip, name, mac)
+		c.ok("%s is on host %s (hardware address %s)", ip, name, mac)
 		return
 	}
 	fix := fmt.Sprintf("take %s off the machine with the hardware address %s, or write another address into vip", ip, mac)

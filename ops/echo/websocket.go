@@ -36,7 +36,7 @@ const maxPayloadBytes = 1 << 20
 // idleTimeout closes a WebSocket that receives no frames. It is longer than any test keeps a WebSocket open.
 const idleTimeout = 10 * time.Minute
 
-var errInvalidFrame = errors.New("a frame that no client may send")
+var errInvalidFrame = errors.New("the client sent an invalid frame")
 
 func computeAcceptKey(key string) string {
 	sum := sha1.Sum([]byte(key + acceptGUID))

@@ -37,7 +37,7 @@ func (e *explainer) explainClusterChoice() {
 	if e.Reason == NoEndpoints && modelUpstream.Clusters != nil && len(modelUpstream.Peers) > 0 {
 		e.Why = "only clusters at weight 0 have endpoints for the Service"
 		e.Hints = nil // the earlier hints only cover the EndpointSlices of the home cluster
-		e.addHint("`headgate clusters shift` gives a cluster a share")
+		e.addHint("use `headgate clusters shift` to give a cluster a share of the traffic")
 	}
 	e.hintHomeOnly()
 	requestedCluster, given := e.input.clusterHeader()

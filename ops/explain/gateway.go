@@ -106,7 +106,7 @@ func (e *explainer) hintAtTrafficSplit(matched *model.Route) {
 		}
 		shares = append(shares, fmt.Sprintf("%d to %s", variant.Variant.Weight, destination))
 	}
-	e.addHint("the rule shares its requests by weight, and this is one pick: %s", strings.Join(shares, ", "))
+	e.addHint("the rule splits its requests by weight, so this is only one possible result: %s", strings.Join(shares, ", "))
 }
 
 func (e *explainer) explainListenerRefusal() {

@@ -191,7 +191,7 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	chosenListener, _ := e.gatewayListenerFor(bestPort, name)
 	bestMatch := e.gatewayHostMatch(bestPort, name)
 	if bestPort.Shared && bestMatch == routeNamesHost && e.ingressHostMatch(bestPort, name) == routeNamesHost {
-		e.addHint("%s has routes for this host, but on %s an Ingress goes first", chosenListener.Describe(), bestPort.Address)
+		e.addHint("%s has routes for this host, but on %s an Ingress takes precedence", chosenListener.Describe(), bestPort.Address)
 	}
 	// If the user gave a destination address, every candidate port listens on it. With the wanted port number too, bestPort is no guess.
 	isExactDestination := e.input.destination.IsValid() && bestPort.Address.Port() == wantedNumber
@@ -203,7 +203,7 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 		return nil
 	}
 	if bestPort.Address.Port() != wantedNumber {
-		e.addHint("the URL names no port; this is the way on port %d", bestPort.Address.Port())
+		e.addHint("the URL names no port; this explanation is for port %d", bestPort.Address.Port())
 	}
 	e.hintAtOtherAddresses(ports, chosenListener, wantedNumber, bestMatch)
 	return bestPort
@@ -238,7 +238,8 @@ func (e *explainer) hintAtOtherAddresses(ports []*model.Port, chosenListener mod
 		}
 	}
 	if len(alternatives) > 0 {
-		e.addHint("the host is also served on %s; --address chooses", strings.Join(alternatives[:min(len(alternatives), maxListed)], ", "))
+		e.addHint("the host is also served on %s; use --address to choose one",
+			strings.Join(alternatives[:min(len(alternatives), maxListed)], ", "))
 	}
 }
 
@@ -272,7 +273,7 @@ func (e *explainer) findListenerWithoutModel() (l model.Listener, ok bool) {
 	if !destination.IsValid() {
 		if len(e.GatewayListeners) > 0 {
 			// "until then" continues the hint that Explain has added, which says that the daemon has not read its source yet.
-			e.addHint("until then, only --address leads to the VIP of a Gateway for certain")
+			e.addHint("until then, use --address to make sure that the request goes to the VIP of a Gateway")
 		}
 		return e.input.chooseListener(allListeners)
 	}

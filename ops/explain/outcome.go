@@ -58,7 +58,7 @@ func (e *explainer) explainResponseOfRoute() {
 		e.Why = "the " + e.Source.Kind + " restricts access to this request, but the route of another object would serve it without that check"
 	case routing.Route.Unavailable:
 		e.Reason = RouteUnavailable
-		e.Why = "the " + e.Source.Kind + " cannot be served as it is"
+		e.Why = "the " + e.Source.Kind + " cannot be served in its current form"
 		if route := e.modelRoute(); route != nil && route.Unavailable != "" {
 			e.Why = route.Unavailable
 		}
@@ -123,7 +123,7 @@ func (e *explainer) explainClientRefused(address string) {
 	e.Why = fmt.Sprintf("client %s is not among the addresses that %s %s/%s lets in (allowlist-source-range, denylist-source-range)",
 		address, e.Source.Kind, e.Source.Namespace, e.Source.Name)
 	if address != e.Request.Client {
-		e.addHint("a trusted proxy names the client: the connection is from %s", e.Request.Client)
+		e.addHint("the client IP was supplied by a trusted proxy; the connection itself comes from %s", e.Request.Client)
 	}
 	if e.input.clientOmitted {
 		e.addHint("no client was named, so an unassigned address was used; --client names one")
@@ -132,10 +132,10 @@ func (e *explainer) explainClientRefused(address string) {
 
 func (e *explainer) explainInvalidRequest() {
 	e.Reason = Refused
-	e.Why = fmt.Sprintf("nginx refuses the request before any route is looked for (%d %s): "+
+	e.Why = fmt.Sprintf("nginx refuses the request before routing it (%d %s): "+
 		"its request line, Host or headers are not well-formed, or too large", e.Status, http.StatusText(e.Status))
 	if e.Status == http.StatusMethodNotAllowed {
-		e.Why = "nginx serves no method " + e.input.method
+		e.Why = "nginx does not accept the method " + e.input.method
 	}
 }
 
@@ -148,8 +148,8 @@ func (e *explainer) explainNoHost(entryIsUnreadable bool) { //nolint:revive // a
 	}
 	if e.Status == http.StatusServiceUnavailable {
 		e.Reason = NotLoaded
-		e.Why = "the proxy has been given nothing to serve since it started: it answers 503 until the first push; " +
-			"'headgate status' shows what that waits for"
+		e.Why = "the proxy has received no routes since it started, and answers 503 until they arrive; " +
+			"'headgate status' shows what the daemon is waiting for"
 		return
 	}
 	e.Reason = HostNotFound
@@ -169,7 +169,7 @@ func (e *explainer) hintAtOneLabelWildcards(name string) {
 		isIngressOfSameClass := h.Listener == "" && string(h.Class) == e.Class // Only the hosts of Gateways have a listener.
 		isSeveralLabelsBelow := wildcardDomain != parent && strings.HasSuffix(name, "."+wildcardDomain)
 		if isWildcard && isIngressOfSameClass && isSeveralLabelsBelow {
-			e.addHint("host *.%s stands for one label only: it serves x.%[1]s, not %s", wildcardDomain, name)
+			e.addHint("host *.%s matches only one DNS label: it serves x.%[1]s, not %s", wildcardDomain, name)
 		}
 	}
 }
@@ -236,7 +236,7 @@ func (e *explainer) explainNoEndpoints() {
 	}
 	endpointSlices := e.endpointSlicesOf(source)
 	if len(endpointSlices) == 0 {
-		e.addHint("there is no EndpointSlice of the Service: its selector matches no pod, or it has none")
+		e.addHint("the Service has no EndpointSlice: its selector is missing, or matches no pod")
 		return
 	}
 	total, ready := 0, 0
@@ -250,7 +250,7 @@ func (e *explainer) explainNoEndpoints() {
 	}
 	e.addHint("its EndpointSlices hold %d endpoints, %d of them ready", total, ready)
 	if ready > 0 {
-		e.addHint("those that are ready have no port of that name, or addresses that are refused")
+		e.addHint("the ready endpoints have no port of that name, or headgate refuses their addresses")
 	}
 }
 

@@ -29,7 +29,7 @@ func (e *explainer) explainConnection(ctx context.Context) {
 	e.Outcome = Failure
 	if e.Result == nil {
 		e.Reason = NotLoaded
-		e.Why = "TCP and UDP services are served as they were, and cannot be explained yet"
+		e.Why = "TCP and UDP services keep their previous state, and cannot be explained yet"
 		return
 	}
 	stream, listener := e.findPortOwner()
@@ -153,7 +153,7 @@ func (e *explainer) describeStream(stream *model.Stream, service *services.Servi
 		e.Filters = append(e.Filters, services.Targets(stream)...)
 	}
 	if service.Way == services.Direct {
-		e.Filters = append(e.Filters, "direct server return: pods see the address of the client, and nodes answer it themselves")
+		e.Filters = append(e.Filters, "direct server return: pods see the address of the client, and the nodes reply directly to the client")
 	} else if service.NoDirectReturnReason != "" {
 		e.addHint("it is served without direct server return, because %s", service.NoDirectReturnReason)
 	}

@@ -167,7 +167,7 @@ func TestAFailoverIsOneMoveAndAnOutageTwo(t *testing.T) {
 	want := []string{
 		"from [] to [a]: it had no owner",
 		"from [b] to []: the link of b went down",
-		"from [a] to [b]: a fell silent",
+		"from [a] to [b]: a stopped sending heartbeats",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)

@@ -116,9 +116,9 @@ func describeOwnerChange(c speaker.OwnerChange) string {
 	text := string(c.Reason)
 	switch c.Reason {
 	case speaker.Started:
-		text = "$to owned it when this host first looked"
+		text = "$to owned it when this host first checked"
 	case speaker.Adopted:
-		text = "$to kept it over a restart"
+		text = "$to kept it across a restart"
 	case speaker.Vacant:
 		text = "it had no owner"
 	case speaker.HandedOver:
@@ -132,9 +132,9 @@ func describeOwnerChange(c speaker.OwnerChange) string {
 	case speaker.Stopped:
 		text = "the VIP process of $from was stopped"
 	case speaker.Stalled:
-		text = "the VIP process of $from did not get to run"
+		text = "the VIP process of $from stalled"
 	case speaker.OwnerSilent:
-		text = "$from fell silent"
+		text = "$from stopped sending heartbeats"
 	case speaker.OwnerUnready, speaker.ProxyNotReady:
 		text = "the proxy of $from could not serve"
 	case speaker.LinkDown:

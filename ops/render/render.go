@@ -62,7 +62,8 @@ func (o Output) Notes() []string {
 		lines = append(lines, problem.Line())
 	}
 	if n := len(o.NotValidated); n > 0 {
-		lines = append(lines, fmt.Sprintf("%s not validated, for want of a proxy: %q", pluralize(n, "regular expression"), o.NotValidated))
+		lines = append(lines, fmt.Sprintf("%s not validated, because no proxy is available: %q",
+			pluralize(n, "regular expression"), o.NotValidated))
 	}
 	if n := len(o.NotResolved); n > 0 {
 		lines = append(lines, fmt.Sprintf("%s not resolved: %q", pluralize(n, "external name"), o.NotResolved))

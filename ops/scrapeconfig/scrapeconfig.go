@@ -58,7 +58,8 @@ var (
 // New validates the options against the host's metrics endpoint. An error names the flag to change.
 func New(target remotemetrics.Target, options Options) (*Scrape, error) {
 	if options.ClientCertificate && !target.ClientCertificates {
-		return nil, errors.New("--client-certificate: this host accepts none: set metrics.remote.clientCAFile, and run 'headgate reload'")
+		return nil, errors.New("--client-certificate: this host accepts no client certificates: " +
+			"set metrics.remote.clientCAFile, and run 'headgate reload'")
 	}
 	exportsIngressNginxMetrics := target.IngressNginx
 	name := invalidNameChars.ReplaceAllString("headgate-"+strings.ToLower(target.Host), "-")
@@ -76,7 +77,7 @@ func New(target remotemetrics.Target, options Options) (*Scrape, error) {
 	isIP := err == nil
 	switch {
 	case isIP && ip.IsUnspecified():
-		return nil, fmt.Errorf("this host listens on %s: give --address, an address of its own that Prometheus reaches, and no VIP",
+		return nil, fmt.Errorf("this host listens on %s: give --address with an address of this host that Prometheus can reach (not a VIP)",
 			target.Listen)
 	case isIP:
 		s.address = netip.AddrPortFrom(ip, target.Listen.Port()).String()
@@ -118,7 +119,7 @@ func (s *Scrape) configureTLS(der [][]byte, scrapeHost string) error {
 		}
 	}
 	if s.trusted == nil {
-		return errors.New("--ca-file has no certificate: give a PEM file with that of the authority")
+		return errors.New("--ca-file has no certificate: give a PEM file with the CA's certificate")
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func metricTable() metric.Table[List] {
 			"Endpoints of a TCP or UDP port that neither drain nor fail their health check.",
 			portLabels(), perPort(func(s Service, emit metric.Emit) { emit(float64(s.Ready)) })),
 		metric.GaugeVec("headgate_service_direct_return",
-			"1 for a port with direct server return, 0 for one that asks for it and is served without; others have no series.",
+			"1 for a port with direct server return, 0 for a port that requests it but does not get it. Other ports have no series.",
 			portLabels(), perPort(func(s Service, emit metric.Emit) {
 				if s.Way == Direct {
 					emit(1)
@@ -40,8 +40,8 @@ func metricTable() metric.Table[List] {
 			"TCP connections or UDP flows that began on this host.",
 			portLabels(), perPort(fromTraffic(func(t *Traffic, emit metric.Emit) { emit(float64(t.Connections)) }))),
 		metric.CounterVec("headgate_service_bytes_total",
-			"Bytes received from and sent to clients; with the headers of packets where the kernel forwards. Answers by direct server "+
-				"return are not seen.",
+			"Bytes received from and sent to clients; packet headers are included where the kernel forwards. "+
+				"Responses by direct server return are not counted.",
 			portLabels("direction"), perPort(fromTraffic(func(t *Traffic, emit metric.Emit) {
 				emit(float64(t.ReceivedBytes), "received")
 				emit(float64(t.SentBytes), "sent")
@@ -53,8 +53,8 @@ func metricTable() metric.Table[List] {
 				emit(float64(t.Drops-t.Denied), "no_peer") // Drops includes Denied
 			}))),
 		metric.GaugeVec("headgate_service_states",
-			"TCP and UDP ports by state: serving, refusing (no endpoint), failed (on this host), "+
-				"blocked (by a NetworkPolicy; only while there are any); pending counts load balancers without any.",
+			"TCP and UDP ports by state: serving, refusing (no endpoint), failed (on this host), blocked (by a NetworkPolicy; "+
+				"only while there are any); pending counts load balancers that have no served port.",
 			[]string{"state"}, func(l List, emit metric.Emit) {
 				// These four states always have a series, even with the value 0. The state "blocked" appears only if a port has it.
 				counts := map[State]uint64{Serving: 0, Refusing: 0, Failed: 0, Pending: 0}

@@ -27,7 +27,7 @@ func Unclaimed(all []*snapshot.Service, c config.LoadBalancer) (list []Service) 
 				"or set loadBalancer.withoutClass on each edge host if no other controller assigns addresses")
 		}
 		if lb.Class != "" && lb.Class != c.Class {
-			causes = append(causes, fmt.Sprintf("its loadBalancerClass is %.64q; if that means %s, delete it and create it with that class",
+			causes = append(causes, fmt.Sprintf("its loadBalancerClass is %.64q; if you meant %s, delete the Service and create it with that class",
 				lb.Class, c.Class))
 		}
 		if len(causes) > 0 {

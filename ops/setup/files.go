@@ -51,7 +51,7 @@ func CheckOverwrite(path string, policy OverwritePolicy) error {
 	if policy == Replace || HasNoSettings(text) {
 		return nil
 	}
-	return fmt.Errorf("%s %w: give --force to replace it (a copy is kept beside it, and the settings that go are listed)", path, ErrExists)
+	return fmt.Errorf("%s %w: give --force to replace it (a copy is kept beside it, and the dropped settings are listed)", path, ErrExists)
 }
 
 // HasNoSettings reports whether a configuration is empty or has only comments, like the one that the package installs.
@@ -78,7 +78,8 @@ func WriteCredentials(path string, text []byte, policy OverwritePolicy) (backup 
 	backup, err = writeFile(path, text, secretMode, policy)
 	if errors.Is(err, ErrExists) {
 		return "", fmt.Errorf(
-			"%w, with other credentials: give --force to replace it (a copy is kept beside it), or name it by --kubeconfig to use it", err)
+			"%w, with other credentials: give --force to replace it (a copy is kept beside it), "+
+				"or pass the existing file with --kubeconfig to use it", err)
 	}
 	if err != nil {
 		return backup, err

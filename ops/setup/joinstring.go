@@ -112,7 +112,8 @@ func ParseJoin(text string) (Join, error) {
 
 func parseJoin(text string) (Join, error) {
 	if len(text) > maxJoinBytes {
-		return Join{}, fmt.Errorf("it has %d characters, at most %d: copy only what 'headgate join --show' printed", len(text), maxJoinBytes)
+		return Join{}, fmt.Errorf("it has %d characters, but the limit is %d: copy only what 'headgate join --show' printed",
+			len(text), maxJoinBytes)
 	}
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsSpace(r) {
@@ -162,7 +163,7 @@ func (p joinPayload) toJoin() (Join, error) {
 		return Join{}, errors.New("there is no secret in it: create it again with 'headgate join --show'")
 	}
 	if len(p.Peers) == 0 || len(p.Peers) > maxPeers {
-		return Join{}, fmt.Errorf("it names %d hosts: it must be 1 to %d", len(p.Peers), maxPeers)
+		return Join{}, fmt.Errorf("it names %d hosts, but must name 1 to %d", len(p.Peers), maxPeers)
 	}
 	if p.GossipPort == 0 || p.VIPPort == 0 {
 		return Join{}, errors.New("it lacks the ports: create it again with 'headgate join --show'")

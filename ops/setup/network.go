@@ -84,7 +84,7 @@ func InterfaceOf(interfaces []Interface, vip string) (string, error) {
 }
 
 // ErrNoAddress reports that an interface has no address that other hosts could use.
-var ErrNoAddress = errors.New("no address by which the other hosts reach this one: give --address")
+var ErrNoAddress = errors.New("no address at which the other hosts can reach this host: give --address")
 
 // OwnAddress chooses the address at which the other headgate hosts reach this host. If members already has an address of this host,
 // that entry is returned as it is written, so that the host is not listed twice.

@@ -101,10 +101,10 @@ func (a Answers) completeAndValidate(cfg config.Config) (config.Config, error) {
 	a.Previous.keepAddresses(&cfg)
 	hasVIPs := cfg.UsesVIPs()
 	if !hasVIPs && len(a.Peers) > 0 {
-		return cfg, errors.New("there are other edge hosts and no VIP to share with them: give --vip ADDRESS")
+		return cfg, errors.New("other edge hosts are named, but there is no VIP to share with them: give --vip ADDRESS")
 	}
 	if !hasVIPs && len(cfg.BGP.Peers) > 0 {
-		return cfg, errors.New("there are routers and no VIP to announce to them: give --vip ADDRESS")
+		return cfg, errors.New("BGP routers are named, but there is no VIP to announce to them: give --vip ADDRESS")
 	}
 	cfg.ACME.Email = a.ACMEEmail
 	cfg.Publish.Addresses = addressesToPublish(cfg.VIP.WithoutControlPlane()) // The VIP of the API servers serves no Ingresses.

@@ -115,8 +115,8 @@ func TestJoiningHostInheritsBGPSettings(t *testing.T) {
 func TestInvalidAnswersAreRejected(t *testing.T) {
 	for wantError, answers := range map[string]Answers{
 		"no source of objects: give --kubeconfig":    {},
-		"other edge hosts and no VIP":                {Kubeconfig: "/k", KeyFile: "/g", Peers: []string{"10.0.0.12"}},
 		"vip.interface: no interface is set for":     {Kubeconfig: "/k", KeyFile: "/g", VIPs: []string{"192.0.2.10"}},
+		"edge hosts are named, but there is no VIP":  {Kubeconfig: "/k", KeyFile: "/g", Peers: []string{"10.0.0.12"}},
 		`vip.addresses[0]: "edge" is not an address`: {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"edge"}},
 		`gossip.group: "two words"`:                  {Kubeconfig: "/k", KeyFile: "/g", GroupName: "two words"},
 		`gossip.members[0]: "a b" is neither an addr`: {
@@ -240,9 +240,9 @@ func TestInterfaceAndOwnAddressAreDerivedFromTheVIP(t *testing.T) {
 		{"eth1", "192.0.2.2", []string{"192.0.2.10"}}, // the VIP is already on eth1, and must not be chosen as the host's address
 		{"eth0", "10.0.0.11", []string{"10.0.0.10"}},
 		{"eth0", "2001:db8::11", []string{"2001:db8::10", "10.0.0.10"}},    // the first VIP decides the IP family
-		{"eth2", "eth2 has no address by which", []string{"2001:db8::10"}}, // eth2 has no IPv6 address
+		{"eth2", "eth2 has no address at which", []string{"2001:db8::10"}}, // eth2 has no IPv6 address
 		{"eth2", "if 10.0.0.9 is this host's own address, choose an unused address as the VIP", []string{"10.0.0.9"}},
-		{"eth9", "eth9 has no address by which", []string{"10.0.0.10"}},
+		{"eth9", "eth9 has no address at which", []string{"10.0.0.10"}},
 	} {
 		got, err := OwnAddress(interfaces, c.iface, c.vips, nil)
 		if err != nil {

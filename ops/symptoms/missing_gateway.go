@@ -28,7 +28,7 @@ func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot)
 			return
 		}
 		parent := keyOfParent(route.Namespace, parents[0]) // allParentsMissing is false for an empty list
-		cause := fmt.Sprintf("there is no Gateway %s in the namespaces that it reads", parent)
+		cause := fmt.Sprintf("there is no Gateway %s in the namespaces that headgate watches", parent)
 		events = append(events, kubestatus.TrafficEvent{
 			Object: problem.Object{Kind: kind, Namespace: route.Namespace, Name: route.Name, UID: route.UID},
 			Reason: "NotServed", Cause: cause, LowPriority: true,

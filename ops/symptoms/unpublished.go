@@ -24,7 +24,7 @@ func UnpublishedAddress(c config.Config, built *compose.Result, objects *snapsho
 		publishesIt := func(class config.IngressClass) bool { return class.Name == classOf(ing) && len(class.Published()) > 0 }
 		_, isServed := slices.BinarySearchFunc(built.ServedObjects[ingress.Kind], ing.Key, snapshot.Key.Compare)
 		if isServed && !slices.ContainsFunc(c.IngressClasses, publishesIt) {
-			list.Add(health.AddressNotPublished, "Ingresses get no address in their status, for which external-dns and Argo CD wait; "+
+			list.Add(health.AddressNotPublished, "Ingresses get no address in their status, so external-dns and Argo CD keep waiting; "+
 				"write the address that clients use, such as the VIP, into publish.addresses in headgate.yaml on all hosts")
 			break
 		}

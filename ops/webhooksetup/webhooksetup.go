@@ -86,10 +86,10 @@ func Open(ctx context.Context, kubeconfig, kubeContext string, name snapshot.Key
 	registrations := c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
 	c.registration, err = nilIfNotFound(registrations.Get(ctx, name.Name, metav1.GetOptions{}))
 	if err != nil {
-		return nil, fmt.Errorf("read the registration, which takes an administrator's kubeconfig: %w", err)
+		return nil, fmt.Errorf("read the registration, which needs an administrator's kubeconfig: %w", err)
 	}
 	if c.secret != nil && c.secret.Data[webhook.SecretKey] == nil {
-		return nil, fmt.Errorf("the Secret %s is not that of a webhook, because it has no %s: write another webhook.secret",
+		return nil, fmt.Errorf("the Secret %s does not belong to the webhook, because it has no %s: set webhook.secret to another name",
 			name, webhook.SecretKey)
 	}
 	return c, nil

@@ -124,7 +124,7 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 	// A connection for the Ingress's hostname must not carry a request for the Gateway's.
 	onHost.expectResponse(httpclient.Request{URL: "https://shop.beside.example/", Header: []string{"Host: blog.beside.example"}}, "421")
 	onHost.awaitResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "extra")
-	onHost.awaitOutput("explain https://shop.beside.example/", "an Ingress goes first")
+	onHost.awaitOutput("explain https://shop.beside.example/", "an Ingress takes precedence")
 
 	// On the dedicated address, only that Gateway's HTTP listener on port 80 exists.
 	dedicated.awaitResponse(httpclient.Request{URL: "http://shop.beside.example/"}, "http")

@@ -55,17 +55,17 @@ func TestApplyWithoutACluster(t *testing.T) {
 		// The valid ingressTwo must not be applied either. The error "applied/web:2 defines" means that line 2 of the applied manifest
 		// "web" already has that Service.
 		for want, text := range map[string]string{
-			"this is not YAML":        ingressTwo + "---\na: [",
-			"there is no such field":  ingressTwo + ingress("x, title: z", "x.test", "web"),
-			"defines it already":      ingressTwo + ingressTwo,
-			"applied/web:2 defines":   ingressTwo + startBackend(t, "web"),
-			"BackendNotFound":         ingressTwo + ingress("x", "x.test", "missing"),
-			"PathConflict":            ingressTwo + ingress("x", "two.test", "web"),
-			"UnknownAnnotation":       ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-bodysize: 1m"),
-			"InvalidAnnotation":       ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-body-size: 50MB"),
-			"InvalidRegex":            ingressTwo + ingressWithInvalidRegex,
-			"not one of this gateway": ingressTwo + annotated("kubernetes.io/ingress.class: other"),
-			"holds no object":         "",
+			"this is not YAML":                 ingressTwo + "---\na: [",
+			"there is no such field":           ingressTwo + ingress("x, title: z", "x.test", "web"),
+			"defines it already":               ingressTwo + ingressTwo,
+			"applied/web:2 defines":            ingressTwo + startBackend(t, "web"),
+			"BackendNotFound":                  ingressTwo + ingress("x", "x.test", "missing"),
+			"PathConflict":                     ingressTwo + ingress("x", "two.test", "web"),
+			"UnknownAnnotation":                ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-bodysize: 1m"),
+			"InvalidAnnotation":                ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-body-size: 50MB"),
+			"InvalidRegex":                     ingressTwo + ingressWithInvalidRegex,
+			"does not serve its Ingress class": ingressTwo + annotated("kubernetes.io/ingress.class: other"),
+			"holds no object":                  "",
 		} {
 			assertContains(t, h.runCLI(t, 1, "apply", "-f", writeShopFile(text)), "nothing is changed", want)
 		}

@@ -51,7 +51,7 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 		t.Errorf("%d of %d rules are named as missing: %v", reportedMissing, len(rules), linesByArea["rbac"])
 	}
 	pods := linesByArea["pods"]
-	if len(pods) != 1 || pods[0].Verdict != doctor.Warn || !strings.Contains(pods[0].Message, "no pods are tried") {
+	if len(pods) != 1 || pods[0].Verdict != doctor.Warn || !strings.Contains(pods[0].Message, "no pods are tested") {
 		t.Errorf("pods: %v, want one warning that the test was skipped", pods)
 	}
 

@@ -122,7 +122,7 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	configure("allow: [127.0.0.0/8], " + renew())
 	h.runCLI(t, exitOK, "reload")
 	assertContains(t, h.Output("scrape-config"), "serverName: edge.test", "give --ca-file")
-	assertContains(t, h.Output("check"), h.remoteAddress+" is for Prometheus")
+	assertContains(t, h.Output("check"), "Prometheus scrapes "+h.remoteAddress)
 	trustsCertificate := h.newScraper(t, "edge.test", nil)
 	trustsIssuer := h.newScraper(t, "edge.test", nil,
 		"--ca-file", h.writeFile(t, "servers.crt", textfile.BOM+string(product.CertificatePEM(issuer))))

@@ -91,7 +91,7 @@ func (h *host) testOpenRestyInstalledLater(t *testing.T, l lab) {
 	})
 	h.awaitReady(t)
 	assertProxyBinary(stockNginx)
-	if out := h.mustRun(t, "headgate doctor 2>&1"); !strings.Contains(out, stockNginx+" is used until this host boots") {
+	if out := h.mustRun(t, "headgate doctor 2>&1"); !strings.Contains(out, stockNginx+" is in use now, but after the next reboot") {
 		t.Errorf("doctor does not say which proxy runs, and why:\n%s", out)
 	}
 
@@ -102,7 +102,7 @@ func (h *host) testOpenRestyInstalledLater(t *testing.T, l lab) {
 	if s := h.unitState(t, "openresty"); s != "inactive" {
 		t.Errorf("openresty.service is %s after a boot", s)
 	}
-	if out := h.mustRun(t, "headgate doctor 2>&1"); !strings.Contains(out, openResty+" is used and not "+stockNginx) {
+	if out := h.mustRun(t, "headgate doctor 2>&1"); !strings.Contains(out, openResty+" is used instead of "+stockNginx) {
 		t.Errorf("doctor does not say which proxy runs, and why:\n%s", out)
 	}
 

@@ -205,12 +205,12 @@ func TestCorrectlyConfiguredHostsPass(t *testing.T) {
 	lines := edge1.runDoctor(t, "gossip", "mtu", "vip", "privileges")
 	assertNoVerdict(t, lines, doctor.Fail)
 	assertLines(t, lines,
-		"ok the secret of the hosts can be read: key ",
-		"ok free, TCP and UDP: 0.0.0.0:7946, 0.0.0.0:7947",
+		"ok the gossip secret can be read: key ",
+		"ok these ports are free for TCP and UDP: 0.0.0.0:7946, 0.0.0.0:7947",
 		"ok 10.9.0.12 is host h10-9-0-12 of the group headgate, with our key",
 		"ok packets of 1500 bytes reach 10.9.0.12",
-		"ok 10.9.0.100 is in the network 10.9.0.0/24 of eth0", "ok nobody has 10.9.0.100",
-		"ok 2001:db8:9::100 is in the network 2001:db8:9::/64 of eth0", "ok nobody has 2001:db8:9::100",
+		"ok 10.9.0.100 is in the network 10.9.0.0/24 of eth0", "ok no machine answers for 10.9.0.100",
+		"ok 2001:db8:9::100 is in the network 2001:db8:9::/64 of eth0", "ok no machine answers for 2001:db8:9::100",
 		"ok this user has CAP_NET_ADMIN, CAP_NET_RAW",
 	)
 	// Once the local VIP process runs, doctor reports the members that this process knows. No host runs a proxy, so none takes the VIP.
@@ -235,7 +235,7 @@ func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
 	edge2.startVIPProcess(t)
 	edge1.configure(t, "cluster: elsewhere", vip4) // "cluster" is another name for the key gossip.group
 	assertLines(t, edge1.runDoctor(t, "gossip"),
-		`fail 10.9.0.12 says that it is host "h10-9-0-12" of the group "headgate", and ours is "elsewhere" -> write the same gossip.group`)
+		`fail 10.9.0.12 is host "h10-9-0-12" of the group "headgate", but this host's group is "elsewhere" -> write the same gossip.group`)
 
 	edge1.configure(t, "", vip4)
 	keyFile := filepath.Join(edge1.dir, "gossip.key")
@@ -249,7 +249,7 @@ func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	assertLines(t, edge1.runDoctor(t, "gossip"),
-		"fail 10.9.0.12 says that it is host … with the key …, and ours is "+secret.ID()+" -> copy gossip.keyFile")
+		"fail 10.9.0.12 is host … with the key …, but this host's key is "+secret.ID()+" -> copy gossip.keyFile")
 	if err := os.Chmod(keyFile, 0o644); err != nil { // doctor must report this mode
 		t.Fatal(err)
 	}
@@ -268,7 +268,8 @@ func TestSomebodyHasTheVIP(t *testing.T) {
 
 	// It is no fault if the other edge host holds the VIP. doctor recognizes that host by its MAC address.
 	edge2.AddAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
-	assertLines(t, edge1.runDoctor(t, "vip"), "ok 10.9.0.100 is at 10.9.0.12 (hardware address "+edge2.HardwareAddr(t, iface).String()+")")
+	assertLines(t, edge1.runDoctor(t, "vip"),
+		"ok 10.9.0.100 is on host 10.9.0.12 (hardware address "+edge2.HardwareAddr(t, iface).String()+")")
 	edge2.RemoveAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
 
 	// It is a fault if this host holds the VIP while its VIP process is not running.
@@ -282,8 +283,8 @@ func TestVIPsThatCannotWork(t *testing.T) {
 	// Neither VIP is in the LAN's network. That is a fault only for the first, because the second has a prefix length of its own.
 	edge1.configure(t, "", "192.0.2.10", "198.51.100.7/24")
 	assertLines(t, edge1.runDoctor(t, "vip"),
-		"fail 192.0.2.10 is in no network of eth0 (IPv4: 10.9.0.0/24)… -> write an address of the interface's network",
-		"ok 198.51.100.7/24 brings its network to eth0")
+		"fail 192.0.2.10 is outside the networks of eth0 (IPv4: 10.9.0.0/24)… -> choose a VIP in the interface's network",
+		"ok 198.51.100.7/24 has a prefix length, so it adds its own network to eth0")
 	edge1.Down(t, iface)
 	assertLines(t, edge1.runDoctor(t, "vip"), "fail the interface eth0 is down -> ip link set eth0 up")
 }
@@ -295,5 +296,5 @@ func TestPathMTUIsTooSmall(t *testing.T) {
 	}
 	// The result is 1384 and not 1380, because the kernel accepts 4 extra bytes for a VLAN tag.
 	assertLines(t, edge1.runDoctor(t, "mtu"),
-		"fail packets of 1500 bytes do not reach 10.9.0.12; the largest that do have 1384 -> write gossip.mtu: 1384 on all hosts")
+		"fail packets of 1500 bytes do not reach 10.9.0.12; the largest size that arrives is 1384 -> write gossip.mtu: 1384 on all hosts")
 }

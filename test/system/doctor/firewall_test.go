@@ -165,7 +165,7 @@ func (h *firewalledHost) applyFixes(t *testing.T, lines []doctor.Line, pattern s
 	for _, line := range lines {
 		if lineMatches(line, pattern) {
 			command, _, _ := strings.Cut(line.Fix, ", and add that")
-			if _, rest, found := strings.Cut(command, "with the firewall of this one: "); found {
+			if _, rest, found := strings.Cut(command, "the same firewall as this one, run: "); found {
 				command = rest
 			}
 			h.sh(t, command)
@@ -277,19 +277,19 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
 	s.firewall.enable(a, t)
 	s.firewall.enable(b, t)
-	const cannotReachB = "fail a cannot connect to 192.0.2.2:7946…on b: …with the firewall of this one"
+	const cannotReachB = "fail a cannot connect to 192.0.2.2:7946…on b: …the same firewall as this one"
 	// The optional line appears if host a already considers b dead.
-	a.awaitDoctor(t, cannotReachB, "warn not tried: b cannot be asked", "?fail 192.0.2.2:7946: no connection")
+	a.awaitDoctor(t, cannotReachB, "warn not tried: asking b to connect", "?fail 192.0.2.2:7946: no connection")
 	b.StopVIP(t)
 	// Empty the connection tracking, as a reboot does. Otherwise the firewalls would keep accepting the established flows.
 	a.ForgetFlows(t)
 	b.ForgetFlows(t)
 	b.StartVIP(t)
 	const unreachable = "fail 192.0.2.1:7946: no connection…TCP and UDP ports 7946 and 7947 and TCP port 7948"
-	// For the VIP and for the two Services' addresses, b must say that the other edge host has them. "likewise 1 more" stands for the address
+	// For the VIP and for the two Services' addresses, b must say that the other edge host has them. "1 more" stands for the address
 	// of the second Service.
 	lines := b.awaitDoctor(t, unreachable, `warn web has no owner: the edge host "a"…leave the address there`,
-		`warn the service address …the edge host "a"…(likewise 1 more`)
+		`warn the service address …the edge host "a"…(the same applies to 1 more`)
 	status, _ := b.Command(t, "vip", "status")
 	text := formatLines(lines) + status + b.Log()
 	if strings.Contains(text, "remove the address") || strings.Contains(text, "off the machine") {
@@ -314,7 +314,7 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 // testFirewallOnSingleHost has no second host that could test the ports. headgate must detect the firewall from dropped client packets.
 func testFirewallOnSingleHost(t *testing.T, s *site) {
 	a := s.hosts[0]
-	assertNoVerdict(t, a.awaitDoctor(t, "ok not tried: headgate-vip must be running", "ok no forward chain"), doctor.Fail)
+	assertNoVerdict(t, a.awaitDoctor(t, "ok not tried: headgate-vip must be running", "ok TCP and UDP services are not blocked"), doctor.Fail)
 	s.firewall.enable(a, t)
 	netns.Eventually(t, waitTimeout, "the drops are counted, and the status says that nothing is served", func() bool {
 		s.requireAllBlocked(t)
@@ -333,7 +333,7 @@ func testFirewallOnSingleHost(t *testing.T, s *site) {
 	for _, service := range s.services {
 		netns.Eventually(t, viplab.WaitTimeout, "the service is back", func() bool { return s.canConnect(t, service.Address) })
 	}
-	a.awaitDoctor(t, "ok no forward chain")
+	a.awaitDoctor(t, "ok TCP and UDP services are not blocked")
 
 	// An administrator may ban a single client on purpose, here the test's client. The status must not report that as a problem, even though
 	// every packet that arrives is dropped. doctor only warns.
@@ -375,7 +375,7 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 	// The "104 more" are the site's 4 public ports and the 100 ports above.
 	a.awaitDoctor(t, "ok b has connected to a at … and 104 more", "ok not tried from b: 192.0.2.120:1: it is outside the source ranges",
 		"ok not tried from b: 192.0.2.120:2: …lack of pods", "ok not tried from b: 192.0.2.120:5: it does not know the port",
-		"fail b cannot connect to 192.0.2.120:3 (refused)…the pods do not accept it… -> headgate explain tcp://192.0.2.120:3",
+		"fail b cannot connect to 192.0.2.120:3 (refused)…the pods do not accept the connection… -> headgate explain tcp://192.0.2.120:3",
 		"fail b cannot connect to 192.0.2.120:4 (refused): nothing listens")
 	stats, err := a.Daemon(t).FetchStats(t.Context())
 	if err != nil || stats[onlyAtA.Key].TotalConnections > 0 || stats[podRefuses.Key].TotalConnections == 0 {
@@ -394,7 +394,7 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 	// That is no fault. But host a cannot test the VIP on host b during that time, because the connection would never leave host a.
 	s.Serve(t, s.services...) // both hosts go back to the two original services
 	a.SendCommand(t, "drain", vipclient.Order{})
-	text := formatLines(a.awaitDoctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b"))
+	text := formatLines(a.awaitDoctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is on host b"))
 	if strings.Contains(text, "does not own it") {
 		t.Errorf("doctor warns of a planned move:\n%s", text)
 	}

@@ -26,5 +26,5 @@ func TestAnotherMachineTakesAnOwnedVIP(t *testing.T) {
 		return slices.ContainsFunc(owner.Status(t).Conditions, func(c health.Condition) bool { return c.Code == health.VIPConflict })
 	})
 	rival.Down(t, viplab.Interface)
-	partner.awaitDoctor(t, "ok 192.0.2.100 is at a", "ok 2001:db8::100 is at a", "?fail b cannot connect")
+	partner.awaitDoctor(t, "ok 192.0.2.100 is on host a", "ok 2001:db8::100 is on host a", "?fail b cannot connect")
 }
