@@ -886,6 +886,15 @@ export interface AdminStatus {
   failures: number;
   problems: AdminProblem[] | null;
   certificates: AdminCertificate[] | null;
+  tlsDependencies?: AdminTLSDependency[];
+}
+
+export interface AdminTLSDependency {
+  kind: string;
+  object: string;
+  subject: string;
+  notAfter: string;
+  warnFrom: string;
 }
 
 export interface AdminTracing {
