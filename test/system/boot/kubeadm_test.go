@@ -106,8 +106,17 @@ func (s kubeadmSite) publishApplication(t *testing.T) {
 	awaitIssuedCertificate(t, applicationVIP)
 }
 
+// editMembers stands in for the editor with which a reader changes the list that init has written.
+func (s kubeadmSite) editMembers(t *testing.T, substitution string) {
+	t.Helper()
+	for _, edge := range s.edges {
+		edge.mustRun(t, "sed -i '/members: /"+substitution+"' /etc/headgate/headgate.yaml")
+	}
+}
+
 func (s kubeadmSite) addHost(t *testing.T) {
 	s.runOnWorkstation(t, "install unpacked/usr/bin/headgate /usr/local/bin")
+	s.editMembers(t, `s/]/, "`+s.spare.address+`"]/`)
 	s.follow(t, hostProcedures, "add-a-host")
 	awaitIssuedCertificate(t, s.spare.address)
 	s.awaitOnEdges(t, "headgate vip status", "edge3")
@@ -117,6 +126,7 @@ func (s kubeadmSite) addHost(t *testing.T) {
 }
 
 func (s kubeadmSite) removeHost(t *testing.T) {
+	s.editMembers(t, `s/, "`+s.spare.address+`"//`)
 	s.follow(t, hostProcedures, "remove-a-host")
 	assertUninstalled(t, s.spare)
 	s.awaitShop(t)
