@@ -37,15 +37,6 @@ run: ## install what is needed, build, and show the quick start on 127.0.0.1:808
 	@$(MAKE) build
 	@scripts/quickstart.sh
 
-.PHONY: demo demo-programs
-demo: demo-programs ## show a failover between two edge hosts in network namespaces (no root needed)
-	@exec bin/demo
-
-demo-programs:
-	@scripts/install-deps.sh run
-	@$(MAKE) build
-	@$(GO_ENV) go build -ldflags '-s -w' -o bin/demo ./test/programs/demo
-
 build: ## build bin/headgate
 	@scripts/build.sh
 
@@ -70,8 +61,17 @@ test-package: ## run one package with the seeds and flags of the tiers (PACKAGE=
 generate: web ## rewrite the generated files
 	$(GO_ENV) go generate ./...
 
+.PHONY: demo demo-programs
+demo: demo-programs ## show a failover between two edge hosts in network namespaces (no root needed)
+	@exec bin/demo
+
+demo-programs:
+	@scripts/install-deps.sh run
+	@$(MAKE) build
+	@$(GO_ENV) go build -ldflags '-s -w' -o bin/demo ./test/programs/demo
+
 help: ## print this list
-	@awk -F ':[^#]*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-21s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -f scripts/make-help.awk $(MAKEFILE_LIST)
 
 ##@ The slower tests
 .PHONY: test-proofs test-full test-proxy need-root
