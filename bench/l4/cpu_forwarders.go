@@ -19,7 +19,7 @@ import (
 	"headgate/sync/stream/forwarding"
 	"headgate/sync/stream/relay"
 	"headgate/test/kit/netns"
-	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 	"headgate/test/kit/viplab"
 )
 
@@ -98,7 +98,7 @@ func (l *cpuLab) startForwarder(fwd *forwarder, host *netns.Namespace) {
 	dir, err := l.stage.Folder("cpu-" + fwd.key)
 	l.must(err)
 	argv := fwd.command(dir, fwd.address)
-	log := &product.Log{}
+	log := &testlog.Buffer{}
 	cmd := exec.CommandContext(context.WithoutCancel(l.Context()), argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
 	l.must(host.Start(cmd))

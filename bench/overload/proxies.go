@@ -15,6 +15,8 @@ import (
 	"headgate/test/kit/hosts"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
+	"headgate/test/kit/testlog"
 )
 
 const (
@@ -106,12 +108,12 @@ defaults
 
 // startHAProxy starts HAProxy on a single host, at the address that headgate would use as its VIP.
 func (b *bench) startHAProxy(t testing.TB) {
-	certificate := product.Issue(t, nil, "edge", "healthy.test")
-	product.Replace(t, b.lab.Path("edge.pem"), string(product.CertificatePEM(certificate))+string(product.KeyPEM(certificate)))
+	certificate := testcert.Issue(nil, "edge", "healthy.test")
+	product.Replace(t, b.lab.Path("edge.pem"), string(testcert.CertificatePEM(certificate))+string(testcert.KeyPEM(certificate)))
 	product.Replace(t, b.lab.Path("haproxy.cfg"), b.haproxyConfig(b.lab.Path("edge.pem")))
 	network := netns.New(t)
 	b.lab.LAN.Join(t, network, "eth0", netip.PrefixFrom(b.lab.Address(hosts.VIP), 24))
-	log := &product.Log{}
+	log := &testlog.Buffer{}
 	cmd := exec.CommandContext(t.Context(), "haproxy", "-db", "-f", b.lab.Path("haproxy.cfg"))
 	cmd.Stderr = log
 	product.Must(t, network.Start(cmd))

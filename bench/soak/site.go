@@ -18,6 +18,7 @@ import (
 	"headgate/bench/cluster"
 	"headgate/test/kit/module"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 	"headgate/test/kit/viplab"
 )
 
@@ -189,13 +190,13 @@ func (s *site) renewCertificate(t testing.TB, earlierCalls int) *tls.Certificate
 }
 
 func issueCertificate(t testing.TB, name string) *tls.Certificate {
-	return product.Issue(t, nil, name, name+".test")
+	return testcert.Issue(nil, name, name+".test")
 }
 
 func tlsSecret(name string, c *tls.Certificate) *corev1.Secret {
 	return &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: name}, Type: corev1.SecretTypeTLS,
-		Data: map[string][]byte{corev1.TLSCertKey: product.CertificatePEM(c), corev1.TLSPrivateKeyKey: product.KeyPEM(c)},
+		Data: map[string][]byte{corev1.TLSCertKey: testcert.CertificatePEM(c), corev1.TLSPrivateKeyKey: testcert.KeyPEM(c)},
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"headgate/bench/stage"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // proxy is a running headgate or HAProxy. It serves files.route.test and grpc.route.test on port 443, with its default buffer sizes
@@ -30,7 +31,7 @@ func startHeadgate(t testing.TB, backend *pod) *proxy {
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}`, nginx.Features.HTTP3))
 	// TLSSecret pastes its first argument after "name: " in the Secret's metadata, so that argument can set the namespace too.
 	gateway.Write("site.yaml", product.RouteGateway(),
-		product.TLSSecret("tls, namespace: edge", product.Issue(t, nil, "edge", "*.route.test")),
+		product.TLSSecret("tls, namespace: edge", testcert.Issue(nil, "edge", "*.route.test")),
 		// Each Route leads from NAMESPACE.route.test to the Service "web" of its namespace, and both Services lead to the backend.
 		product.Route{Kind: "HTTPRoute", Namespace: "files"}.Manifest(), product.Service{Name: "web", Namespace: "files"}.At(backend.address),
 		product.Route{Kind: "GRPCRoute", Namespace: "grpc"}.Manifest(), product.Service{Name: "web", Namespace: "grpc"}.At(backend.address))
@@ -51,9 +52,9 @@ func startHAProxy(t testing.TB, backend *pod) *proxy {
 	dir := product.PublicDir(t)
 	pem := filepath.Join(dir, "edge.pem")
 	config := filepath.Join(dir, "haproxy.cfg")
-	certificate := product.Issue(t, nil, "edge", "*.route.test")
+	certificate := testcert.Issue(nil, "edge", "*.route.test")
 	// HAProxy expects the certificate and its key in the same file.
-	product.Replace(t, pem, string(product.CertificatePEM(certificate))+string(product.KeyPEM(certificate)))
+	product.Replace(t, pem, string(testcert.CertificatePEM(certificate))+string(testcert.KeyPEM(certificate)))
 	product.Replace(t, config, fmt.Sprintf(`global
     nbthread 1
     maxconn 8000

@@ -3,11 +3,9 @@ package acme
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -27,6 +25,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/test/kit/testcert"
 )
 
 type validationOutcome int
@@ -315,13 +314,10 @@ func (e *testEnv) authorization(name string) acme.Authorization {
 func (e *testEnv) sign(encodedCSR string) []byte {
 	der, _ := base64.RawURLEncoding.DecodeString(encodedCSR)
 	csr, err := x509.ParseCertificateRequest(der)
-	if err == nil {
-		issuer, _ := newAccountKey()
-		template := &x509.Certificate{DNSNames: csr.DNSNames, NotBefore: time.Now(), NotAfter: time.Now().Add(90 * day)}
-		der, err = x509.CreateCertificate(rand.Reader, template, template, csr.PublicKey, issuer)
-	}
 	if err != nil {
 		e.t.Error(err)
+		return nil
 	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	template := &x509.Certificate{DNSNames: csr.DNSNames, NotBefore: time.Now(), NotAfter: time.Now().Add(90 * day)}
+	return testcert.PEM("CERTIFICATE", testcert.SignPublicKey(testcert.Issue(nil, "fake CA"), csr.PublicKey, template))
 }

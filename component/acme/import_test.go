@@ -2,9 +2,7 @@ package acme
 
 import (
 	"context"
-	"crypto"
-	"crypto/ed25519"
-	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
@@ -16,32 +14,24 @@ import (
 	"headgate/component/acme/replica"
 	"headgate/config"
 	"headgate/gateway/claim"
-	"headgate/gateway/pki"
+	"headgate/test/kit/testcert"
 )
 
 // These tests import certificates that another program has obtained into the ACME store, from which they are served and later renewed.
 // The dates in the expectations count from issuedAt, which is 2027-01-01.
 
 // signer is a test CA that signs certificates directly, without ACME.
-type signer struct {
-	root *x509.Certificate
-	key  crypto.Signer
-}
+type signer struct{ root *tls.Certificate }
 
 func newSigner(name string) signer {
-	_, key, _ := ed25519.GenerateKey(rand.Reader)
-	return signer{key: key, root: &x509.Certificate{Subject: pkix.Name{CommonName: name}}}
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: name}, NotBefore: issuedAt, NotAfter: issuedAt.Add(999 * day), IsCA: true}
+	return signer{testcert.Sign(nil, nil, template)}
 }
 
 // sign signs the template with a new key pair, and returns the certificate and its private key in PEM.
 func (s signer) sign(template x509.Certificate) ImportRequest {
-	public, key, _ := ed25519.GenerateKey(rand.Reader)
-	der, err := x509.CreateCertificate(rand.Reader, &template, s.root, public, s.key)
-	if err != nil {
-		panic(err)
-	}
-	keyDER, _ := x509.MarshalPKCS8PrivateKey(key)
-	return ImportRequest{Chain: string(pki.CertificatesPEM([][]byte{der})), Key: string(pki.KeyPEM(keyDER))}
+	c := testcert.Sign(s.root, nil, &template)
+	return ImportRequest{Chain: string(testcert.CertificatePEM(c)), Key: string(testcert.KeyPEM(c))}
 }
 
 // issue returns a certificate for the names that is valid from the given time on.
@@ -179,17 +169,9 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 func TestAnImportFromAPrivateCADoesNotReplaceAPublicCertificate(t *testing.T) {
 	now := issuedAt
 	public := newSigner("public")
-	// Make a root certificate for the CA "public", and let the scheduler treat it as publicly trusted.
-	template := &x509.Certificate{
-		Subject: public.root.Subject, NotBefore: now, NotAfter: now.Add(999 * day), IsCA: true, BasicConstraintsValid: true,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, public.key.Public(), public.key)
-	if err != nil {
-		t.Fatal(err)
-	}
 	s := newSingleHostScheduler(t.TempDir(), theCA, &now)
 	s.publicRoots = x509.NewCertPool()
-	s.publicRoots.AppendCertsFromPEM(pki.CertificatesPEM([][]byte{der}))
+	s.publicRoots.AddCert(public.root.Leaf)
 	s.finishOrder(t.Context(), "a.test", public.issue(now, 60*day, "a.test"))
 
 	if got := mustImport(t, s, newSigner("private").issue(now, 900*day, "a.test")).Names[0]; got.Imported {

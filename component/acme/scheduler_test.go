@@ -2,9 +2,7 @@ package acme
 
 import (
 	"cmp"
-	"crypto/rand"
 	"crypto/x509"
-	"encoding/pem"
 	"testing"
 	"time"
 
@@ -12,6 +10,7 @@ import (
 
 	"headgate/component/acme/replica"
 	"headgate/config"
+	"headgate/test/kit/testcert"
 )
 
 const day = 24 * time.Hour
@@ -23,13 +22,9 @@ func issuedRecord(t *testing.T, state replica.State) *replica.Record {
 	t.Helper()
 	key, keyPEM := newAccountKey()
 	template := &x509.Certificate{DNSNames: []string{"a.test"}, NotBefore: issuedAt, NotAfter: issuedAt.Add(90 * day)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
 	stored := &replica.Record{Name: "a.test", State: state, Issued: replica.Issued{
 		Number: issuedAt.Unix(), By: "a", CA: "https://ca.test", Key: keyPEM,
-		Chain: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
+		Chain: testcert.CertificatePEM(testcert.Sign(nil, key, template)),
 	}}
 	r, err := replica.Parse(stored.Encode()) // this also parses the certificate
 	if err != nil {

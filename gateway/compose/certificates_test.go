@@ -20,6 +20,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/pki"
 	"headgate/gateway/snapshot"
+	"headgate/test/kit/testcert"
 )
 
 var testNow = time.Date(2026, time.July, 1, 12, 0, 0, 0, time.UTC)
@@ -53,14 +54,11 @@ func tlsSecret(name string, key crypto.Signer, age, timeLeft time.Duration, host
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: hosts[0]}, DNSNames: hosts,
 		NotBefore: testNow.Add(-age), NotAfter: testNow.Add(timeLeft),
 	}
-	der := must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))
+	c := testcert.Sign(nil, key, template)
 	return &snapshot.Secret{
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: name}},
 		Type: core.TLSSecretType,
-		Data: snapshot.SecretData{
-			"tls.crt": pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
-			"tls.key": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))}),
-		},
+		Data: snapshot.SecretData{"tls.crt": testcert.CertificatePEM(c), "tls.key": testcert.KeyPEM(c)},
 	}
 }
 

@@ -1,11 +1,7 @@
 package compose_test
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
-	"encoding/pem"
 	"reflect"
 	"slices"
 	"testing"
@@ -16,26 +12,13 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/snapshot"
+	"headgate/test/kit/testcert"
 )
 
 func clusterWithTLS(tb testing.TB, hosts int) *snapshot.Snapshot {
 	tb.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	encode := func(kind string, der []byte, err error) []byte {
-		if err != nil {
-			tb.Fatal(err)
-		}
-		return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
-	}
-	template := &x509.Certificate{DNSNames: []string{"*.example"}, NotAfter: composetest.Now().Add(time.Hour)}
-	data := snapshot.SecretData{}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	data["tls.crt"] = encode("CERTIFICATE", der, err)
-	der, err = x509.MarshalPKCS8PrivateKey(key)
-	data["tls.key"] = encode("PRIVATE KEY", der, err)
+	c := testcert.Sign(nil, nil, &x509.Certificate{DNSNames: []string{"*.example"}, NotAfter: composetest.Now().Add(time.Hour)})
+	data := snapshot.SecretData{"tls.crt": testcert.CertificatePEM(c), "tls.key": testcert.KeyPEM(c)}
 
 	s := snapshotWithHosts(hosts)
 	for i := 0; i < len(s.Ingresses); i += 2 {

@@ -16,6 +16,8 @@ import (
 	"testing"
 
 	"github.com/go-jose/go-jose/v4"
+
+	"headgate/test/kit/testcert"
 )
 
 func must[T any](value T, err error) T {
@@ -68,12 +70,11 @@ func TestProviderSetSkipsUnusableKeys(t *testing.T) {
 }
 
 func TestFromPEMReadsPublicKeysAndCertificates(t *testing.T) {
-	public, private, _ := ed25519.GenerateKey(nil)
-	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
+	_, private, _ := ed25519.GenerateKey(nil)
 	keys, err := FromPEM(slices.Concat(
 		pemBlock("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(rsaKey(2048)))),
 		pemBlock("RSA PUBLIC KEY", x509.MarshalPKCS1PublicKey(rsaKey(4096))),
-		pemBlock("CERTIFICATE", must(x509.CreateCertificate(rand.Reader, template, template, public, private))),
+		testcert.CertificatePEM(testcert.Sign(nil, private, &x509.Certificate{})),
 	))
 	// A key from PEM has no ID, so nothing precedes the colon.
 	if want := []string{":RSA", ":RSA", ":OKPEd25519"}; err != nil || !slices.Equal(describeKeys(keys), want) {

@@ -1,22 +1,17 @@
 package pki
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"testing"
+
+	"headgate/test/kit/testcert"
 )
 
 func TestLacksIntermediate(t *testing.T) {
-	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	issue := func(subject, issuer string, policies ...x509.OID) []byte {
 		template := &x509.Certificate{Subject: pkix.Name{CommonName: subject}, Policies: policies, IssuingCertificateURL: []string{"http://ca"}}
-		der, err := x509.CreateCertificate(rand.Reader, template, &x509.Certificate{Subject: pkix.Name{CommonName: issuer}}, key.Public(), key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return der
+		return testcert.Sign(testcert.Issue(nil, issuer), nil, template).Leaf.Raw
 	}
 	domainValidated, _ := x509.ParseOID("2.23.140.1.2.1")
 	root, middle := issue("X1", "X1"), issue("R1", "X1")

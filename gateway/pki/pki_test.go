@@ -2,29 +2,18 @@ package pki
 
 import (
 	"bytes"
-	"crypto/ed25519"
-	"crypto/rand"
-	"crypto/x509"
 	"encoding/pem"
-	"math/big"
 	"slices"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/testcert"
 )
 
 func selfSigned(t *testing.T) (certificate, key []byte) {
 	t.Helper()
-	private := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
-	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	pair, err := newPair(nil, [][]byte{der}, private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return CertificatesPEM(pair.Chain), KeyPEM(pair.Key)
+	c := testcert.Issue(nil, "", "shop.test")
+	return testcert.CertificatePEM(c), testcert.KeyPEM(c)
 }
 
 // nil means an error. Only the lenient parser accepts other PEM labels and any number of certificates.

@@ -23,33 +23,17 @@ import (
 
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
+	"headgate/test/kit/testlog"
 )
 
 const waitTimeout = 2 * time.Minute
-
-type logBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
 
 // testHost uses real sockets on the loopback interface. Members returns the known hosts sorted by name, so in a group of a, b and c,
 // Members()[1] is b.
 type testHost struct {
 	*Gossip
 	stop func()
-	log  *logBuffer
+	log  *testlog.Buffer
 }
 
 type hostSpec struct {
@@ -60,7 +44,7 @@ type hostSpec struct {
 
 func startHost(t *testing.T, spec hostSpec, peers ...*testHost) *testHost {
 	t.Helper()
-	log := &logBuffer{}
+	log := &testlog.Buffer{}
 	cfg := Config{
 		Cluster: "test", Host: spec.name, Bind: netip.MustParseAddrPort("127.0.0.1:0"), Secrets: []Secret{spec.secret},
 		Keyring: filepath.Join(t.TempDir(), "keyring"), JoinInterval: 200 * time.Millisecond, Log: slog.New(slog.NewTextHandler(log, nil)),

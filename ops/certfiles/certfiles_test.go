@@ -2,10 +2,8 @@ package certfiles_test
 
 import (
 	"bytes"
-	"crypto/ed25519"
-	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
@@ -16,6 +14,7 @@ import (
 	"time"
 
 	"headgate/ops/certfiles"
+	"headgate/test/kit/testcert"
 )
 
 func pemBlock(label string, der []byte) string {
@@ -25,14 +24,8 @@ func pemBlock(label string, der []byte) string {
 // Without names, the certificate is a CA.
 func certificate(t *testing.T, days int, names ...string) (certPEM, keyPEM string) {
 	t.Helper()
-	public, key, _ := ed25519.GenerateKey(rand.Reader)
-	template := &x509.Certificate{DNSNames: names, NotAfter: time.Now().AddDate(0, 0, days), IsCA: names == nil, BasicConstraintsValid: true}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	keyDER, _ := x509.MarshalPKCS8PrivateKey(key)
-	return pemBlock("CERTIFICATE", der), pemBlock("PRIVATE KEY", keyDER)
+	c := testcert.Sign(nil, nil, &x509.Certificate{DNSNames: names, NotAfter: time.Now().AddDate(0, 0, days), IsCA: names == nil})
+	return string(testcert.CertificatePEM(c)), string(testcert.KeyPEM(c))
 }
 
 // chdirToFiles writes files into a new working directory. A content that starts with "-> " makes a symbolic link.
@@ -89,27 +82,11 @@ func TestCertbotFolder(t *testing.T) {
 
 func threeLevelChain(t *testing.T) (root, intermediate, leaf, key string) {
 	t.Helper()
-	var certificates []string
-	var parent *x509.Certificate
-	var parentKey ed25519.PrivateKey
-	for _, template := range []*x509.Certificate{
-		{Subject: pkix.Name{CommonName: "root"}, IsCA: true, BasicConstraintsValid: true},
-		{Subject: pkix.Name{CommonName: "intermediate"}, IsCA: true, BasicConstraintsValid: true},
-		{DNSNames: []string{"a.test"}},
-	} {
-		public, private, _ := ed25519.GenerateKey(rand.Reader)
-		if parent == nil {
-			parent, parentKey = template, private
-		}
-		der, err := x509.CreateCertificate(rand.Reader, template, parent, public, parentKey)
-		if err != nil {
-			t.Fatal(err)
-		}
-		certificates = append(certificates, pemBlock("CERTIFICATE", der))
-		parent, parentKey = template, private
-	}
-	keyDER, _ := x509.MarshalPKCS8PrivateKey(parentKey) // After the loop, this is the leaf's key.
-	return certificates[0], certificates[1], certificates[2], pemBlock("PRIVATE KEY", keyDER)
+	top := testcert.Issue(nil, "root")
+	middle := testcert.Issue(top, "intermediate")
+	bottom := testcert.Issue(middle, "", "a.test")
+	text := func(c *tls.Certificate) string { return string(testcert.CertificatePEM(c)) }
+	return text(top), text(middle), text(bottom), string(testcert.KeyPEM(bottom))
 }
 
 // The chain must be assembled in the right order from separate or unordered files, leaving out unrelated CAs.

@@ -29,22 +29,20 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"headgate/test/kit/testcert"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
 // The key is fixed, so the same name always gives the same certificate.
-func selfSigned(t *testing.T, name string) tls.Certificate {
+func selfSigned(name string) tls.Certificate {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name},
 		NotAfter: time.Date(2040, 1, 1, 0, 0, 0, 0, time.UTC),
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+	return *testcert.Sign(nil, key, template)
 }
 
 // The gateway has a certificate for each name; the first is the default.
@@ -54,7 +52,7 @@ func startGateway(t *testing.T, handler http.HandlerFunc, names ...string) Addre
 	httpsServer.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	httpsServer.TLS = &tls.Config{}
 	for _, name := range names {
-		httpsServer.TLS.Certificates = append(httpsServer.TLS.Certificates, selfSigned(t, name))
+		httpsServer.TLS.Certificates = append(httpsServer.TLS.Certificates, selfSigned(name))
 	}
 	httpsServer.StartTLS()
 	t.Cleanup(httpServer.Close)

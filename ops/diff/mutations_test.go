@@ -2,12 +2,8 @@ package diff
 
 import (
 	"cmp"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/json"
-	"math/big"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -22,6 +18,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/internal/sorted"
+	"headgate/test/kit/testcert"
 )
 
 // This file builds a model that uses every field, and changes these fields one at a time through reflection.
@@ -186,16 +183,7 @@ func fullModel(certificate []byte) *model.Model {
 
 func selfSignedCertificate(t *testing.T) []byte {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(7), DNSNames: []string{"a.test"}, NotBefore: now, NotAfter: now.Add(time.Hour)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return der
+	return testcert.Sign(nil, nil, &x509.Certificate{DNSNames: []string{"a.test"}, NotBefore: now, NotAfter: now.Add(time.Hour)}).Leaf.Raw
 }
 
 // encodedModel is a model together with the objects that the daemon would push for it. Tests share it, and must not change it.

@@ -1,8 +1,6 @@
 package scrapeconfig
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
 	"net/netip"
@@ -13,17 +11,13 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/component/remotemetrics"
+	"headgate/test/kit/testcert"
 )
 
 func newTarget(t *testing.T, listen string, dnsNames ...string) remotemetrics.Target {
 	t.Helper()
-	public, private, _ := ed25519.GenerateKey(nil) // the system's random source does not fail
-	template := &x509.Certificate{DNSNames: dnsNames}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return remotemetrics.Target{Host: "edge1", Listen: netip.MustParseAddrPort(listen), Chain: [][]byte{der}}
+	c := testcert.Sign(nil, nil, &x509.Certificate{DNSNames: dnsNames})
+	return remotemetrics.Target{Host: "edge1", Listen: netip.MustParseAddrPort(listen), Chain: c.Certificate}
 }
 
 // The certificate differs in every run, so it is replaced by the word PEM.

@@ -30,6 +30,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/nginx/statelog"
 	"headgate/test/kit/needs"
+	"headgate/test/kit/testlog"
 )
 
 // realProxyEnv runs the control loop with a real nginx, the real Lua code, and a real state log (the routes stored on disk).
@@ -42,30 +43,13 @@ type realProxyEnv struct {
 	layout  nginxconf.Layout
 	binary  string
 
-	log     logBuffer
+	log     testlog.Buffer
 	builder *fakeBuilder
 	source  *fakeSource
 	control *luapush.Client
 	proxy   *nginxproc.Proxy
 	loop    *Loop
 	stop    func()
-}
-
-type logBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }
 
 func newRealProxyEnv(t *testing.T) *realProxyEnv {

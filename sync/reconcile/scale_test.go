@@ -6,7 +6,6 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"math"
 	"math/big"
@@ -26,6 +25,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/ingress"
 	"headgate/sync/nginx/luapush"
+	"headgate/test/kit/testcert"
 )
 
 // This file measures the reconcile loop with a large cluster, called a site.
@@ -318,16 +318,8 @@ func numberedTLSSecret(b testing.TB, i int, key *ecdsa.PrivateKey) *snapshot.Sec
 		SerialNumber: big.NewInt(int64(i + 1)), DNSNames: []string{name.Name + ".test"},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		b.Fatal(err)
-	}
-	pkcs8, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		b.Fatal(err)
-	}
+	c := testcert.Sign(nil, key, template)
 	return &snapshot.Secret{Meta: snapshot.Meta{Key: name}, Type: "kubernetes.io/tls", Data: snapshot.SecretData{
-		"tls.crt": pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
-		"tls.key": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8}),
+		"tls.crt": testcert.CertificatePEM(c), "tls.key": testcert.KeyPEM(c),
 	}}
 }

@@ -1,7 +1,6 @@
 package heartbeat
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"io"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"headgate/test/kit/netns"
+	"headgate/test/kit/testlog"
 )
 
 const waitTimeout = 20 * time.Second
@@ -24,24 +24,7 @@ func secret(letter string) []byte { return []byte(strings.Repeat(letter, 32)) }
 type runningDetector struct {
 	*Detector
 	stop func()
-	log  *logBuffer
-}
-
-type logBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
+	log  *testlog.Buffer
 }
 
 func startDetector(t *testing.T, cfg Config) *runningDetector {
@@ -52,7 +35,7 @@ func startDetector(t *testing.T, cfg Config) *runningDetector {
 	if cfg.Keys == nil {
 		cfg.Keys = [][]byte{secret("k")}
 	}
-	log := &logBuffer{}
+	log := &testlog.Buffer{}
 	cfg.Log = slog.New(slog.NewTextHandler(log, nil))
 	d, err := New(cfg)
 	if err != nil {
@@ -602,7 +585,7 @@ func TestNewMemberIsNoLongerListedAsRejected(t *testing.T) {
 
 // A host that has the right key but is not a member may have just joined the group. So it is logged only after unknownHostGrace.
 func TestUnknownHostIsLoggedOnlyAfterGracePeriod(t *testing.T) {
-	log := &logBuffer{}
+	log := &testlog.Buffer{}
 	rejections := newRejectionLog(slog.New(slog.NewTextHandler(log, nil)))
 	now := time.Unix(1000, 0)
 	unknownHost := RejectedSender{Channel: UDP, From: "10.0.0.2", ClaimedHost: "b", Reason: reasonNotAMember}
@@ -621,7 +604,7 @@ func TestUnknownHostIsLoggedOnlyAfterGracePeriod(t *testing.T) {
 // Packets from 1,000 addresses must fill neither the list of rejected senders nor the log. The log gets at most rejectionLogBurst lines
 // within one rejectionLogInterval.
 func TestRejectedSendersAreBounded(t *testing.T) {
-	log := &logBuffer{}
+	log := &testlog.Buffer{}
 	rejections := newRejectionLog(slog.New(slog.NewTextHandler(log, nil)))
 	now := time.Unix(1000, 0)
 	for i := range 1000 {

@@ -1,15 +1,11 @@
 package home
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"os"
 	"testing"
-	"time"
+
+	"headgate/test/kit/testcert"
 )
 
 // site holds the Kubernetes manifests that the tests of this package apply to two clusters. They cover the things that could get lost
@@ -94,17 +90,10 @@ func siteManifests(t *testing.T) string {
 
 func tlsSecret(t *testing.T, name string) string {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(t, err)
-	template := &x509.Certificate{DNSNames: []string{"shop.test"}, NotBefore: time.Now(), NotAfter: time.Now().AddDate(1, 0, 0)}
-	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	must(t, err)
-	private, err := x509.MarshalPKCS8PrivateKey(key)
-	must(t, err)
+	c := testcert.Issue(nil, "", "shop.test")
 	const manifest = "---\napiVersion: v1\nkind: Secret\nmetadata: {name: %s}\ntype: kubernetes.io/tls\n" +
 		"stringData: {tls.crt: %q, tls.key: %q}\n"
-	return fmt.Sprintf(manifest, name, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}),
-		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}))
+	return fmt.Sprintf(manifest, name, testcert.CertificatePEM(c), testcert.KeyPEM(c))
 }
 
 func must(t *testing.T, err error) {

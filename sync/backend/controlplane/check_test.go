@@ -1,11 +1,8 @@
 package controlplane
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/pem"
 	"log/slog"
 	"net/http"
@@ -13,12 +10,12 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"headgate/api/vipclient"
 	"headgate/config"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
+	"headgate/test/kit/testcert"
 )
 
 func must(t *testing.T, err error) {
@@ -26,25 +23,6 @@ func must(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-// issueCertificate returns a certificate signed by issuer, or a self-signed CA if issuer is nil.
-func issueCertificate(t *testing.T, issuer *tls.Certificate, commonName string, hosts ...string) *tls.Certificate {
-	public, private, err := ed25519.GenerateKey(nil)
-	must(t, err)
-	c := &tls.Certificate{PrivateKey: private, Leaf: &x509.Certificate{
-		Subject: pkix.Name{CommonName: commonName}, DNSNames: hosts, NotAfter: time.Now().Add(time.Hour),
-		IsCA: issuer == nil, BasicConstraintsValid: true,
-	}}
-	if issuer == nil {
-		issuer = c
-	}
-	der, err := x509.CreateCertificate(rand.Reader, c.Leaf, issuer.Leaf, public, issuer.PrivateKey)
-	must(t, err)
-	c.Certificate = [][]byte{der}
-	c.Leaf, err = x509.ParseCertificate(der)
-	must(t, err)
-	return c
 }
 
 func encodePEM(kind string, der []byte) string {
@@ -59,11 +37,11 @@ func encodePEM(kind string, der []byte) string {
 // another server has accepted: that server is still starting.
 func TestReadinessCheck(t *testing.T) {
 	const name = "kubernetes.default.svc"
-	ca := issueCertificate(t, nil, "cluster")
-	apiServer := issueCertificate(t, ca, "api", name)
-	kubelet := issueCertificate(t, ca, "kubelet", "node1")
-	otherCluster := issueCertificate(t, issueCertificate(t, nil, "another cluster"), "api", name)
-	client := issueCertificate(t, ca, "headgate", "headgate")
+	ca := testcert.Issue(nil, "cluster")
+	apiServer := testcert.Issue(ca, "api", name)
+	kubelet := testcert.Issue(ca, "kubelet", "node1")
+	otherCluster := testcert.Issue(testcert.Issue(nil, "another cluster"), "api", name)
+	client := testcert.Issue(ca, "headgate", "headgate")
 	key, err := x509.MarshalPKCS8PrivateKey(client.PrivateKey)
 	must(t, err)
 	withToken := vipclient.ClusterCredentials{CA: encodePEM("CERTIFICATE", ca.Leaf.Raw), ServerName: name, Token: "secret"}

@@ -1,19 +1,17 @@
 package kubewatch
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/base64"
-	"encoding/pem"
 	"fmt"
-	"math/big"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"k8s.io/client-go/rest"
+
+	"headgate/test/kit/testcert"
 )
 
 func jwt(claims string) string {
@@ -77,13 +75,7 @@ func TestWhichCredentialIsExpiring(t *testing.T) {
 		return rest.Config{BearerTokenFile: path}
 	}
 	withCertificate := func(left time.Duration, token string) rest.Config {
-		key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
-		template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: now.Add(left)}
-		der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+		certificate := testcert.CertificatePEM(testcert.Sign(nil, nil, &x509.Certificate{NotAfter: now.Add(left)}))
 		return rest.Config{BearerToken: token, TLSClientConfig: rest.TLSClientConfig{CertData: certificate}}
 	}
 	for name, c := range map[string]struct {

@@ -4,12 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/binary"
-	"encoding/pem"
 	"fmt"
 	"io"
 	"net"
@@ -18,12 +16,12 @@ import (
 	"os"
 	"slices"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/model"
 	"headgate/sync/stream/relaytls"
+	"headgate/test/kit/testcert"
 )
 
 const tlsChildArg = "tls-child"
@@ -45,19 +43,10 @@ type selfSigned struct {
 
 // newCertificate creates a self-signed certificate for the DNS name, and for the URI spiffe://name.
 func (e testEnv) newCertificate(name string) selfSigned {
-	public, private, _ := ed25519.GenerateKey(nil)
-	template := &x509.Certificate{
-		DNSNames: []string{name}, URIs: []*url.URL{{Scheme: "spiffe", Host: name}}, NotAfter: time.Now().Add(time.Hour),
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	e.must(err)
-	key, err := x509.MarshalPKCS8PrivateKey(private)
-	e.must(err)
+	c := testcert.Sign(nil, nil, &x509.Certificate{DNSNames: []string{name}, URIs: []*url.URL{{Scheme: "spiffe", Host: name}}})
 	return selfSigned{
-		Certificate: relaytls.Certificate{Chain: [][]byte{der}, Key: key},
-		pair:        tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private},
-		certPEM:     pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
-		keyPEM:      pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
+		Certificate: relaytls.Certificate{Chain: c.Certificate, Key: testcert.KeyDER(c)},
+		pair:        *c, certPEM: testcert.CertificatePEM(c), keyPEM: testcert.KeyPEM(c),
 	}
 }
 

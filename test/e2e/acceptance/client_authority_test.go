@@ -15,19 +15,20 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // issueCertificate creates a certificate that can also sign others, and appends its issuer's chain.
 // With a nil issuer, it creates a root CA.
-func issueCertificate(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate {
-	c := product.Issue(t, issuer, name)
+func issueCertificate(issuer *tls.Certificate, name string) *tls.Certificate {
+	c := testcert.Issue(issuer, name)
 	if issuer != nil {
 		c.Certificate = append(c.Certificate, issuer.Certificate...)
 	}
 	return c
 }
 
-func pemText(kind string, der []byte) string { return string(product.PEM(kind, der)) }
+func pemText(kind string, der []byte) string { return string(testcert.PEM(kind, der)) }
 
 func caSecret(t *testing.T, name string, ca, revoked *tls.Certificate) string {
 	t.Helper()

@@ -29,10 +29,10 @@ func TestClientCertificates(t *testing.T) {
 	g := startGateway(t, "")
 	// Both CAs have the same name on purpose. nginx compares only the names of the CAs when it decides whether a TLS session may be resumed.
 	// So equal names are the hardest case for the subtests that resume a session on another host.
-	ca, otherCA := issueCertificate(t, nil, "ca"), issueCertificate(t, nil, "ca")
-	good := tlsClient{certificate: issueCertificate(t, ca, "b")}
-	laterRevoked := tlsClient{certificate: issueCertificate(t, ca, "c")} // valid until the subtest about revocation
-	stranger := tlsClient{certificate: issueCertificate(t, otherCA, "b")}
+	ca, otherCA := issueCertificate(nil, "ca"), issueCertificate(nil, "ca")
+	good := tlsClient{certificate: issueCertificate(ca, "b")}
+	laterRevoked := tlsClient{certificate: issueCertificate(ca, "c")} // valid until the subtest about revocation
+	stranger := tlsClient{certificate: issueCertificate(otherCA, "b")}
 	longHostname := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test" // 252 characters, close to the DNS limit of 253
 	// These are all manifests except the Secret default/ca, which some subtests replace or remove.
 	manifestsWithoutCA := join(g.service("echo"),
@@ -124,9 +124,9 @@ func TestClientCertificates(t *testing.T) {
 		g.requestOverTLS(laterRevoked, "cn.test", 403) // the certificate is still valid, but its subject CN=c does not match
 
 		// A chain with two intermediate CAs is too long for the default verification depth.
-		firstIntermediate := issueCertificate(t, ca, "one")
-		secondIntermediate := issueCertificate(t, firstIntermediate, "two")
-		deep := tlsClient{certificate: issueCertificate(t, secondIntermediate, "b")}
+		firstIntermediate := issueCertificate(ca, "one")
+		secondIntermediate := issueCertificate(firstIntermediate, "two")
+		deep := tlsClient{certificate: issueCertificate(secondIntermediate, "b")}
 		g.requestOverTLS(deep, "on.test", 400)
 		g.requestOverTLS(deep, "deep.test", 200)
 	})
@@ -247,7 +247,7 @@ func TestCiphersOfOneHost(t *testing.T) {
 	g := startGateway(t, "")
 	const gcm, cbc = tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA
 	const cbcThenGCM = "ECDHE-ECDSA-AES128-SHA:ECDHE-ECDSA-AES128-GCM-SHA256"
-	ca := issueCertificate(t, nil, "ca")
+	ca := issueCertificate(nil, "ca")
 	g.apply(join(g.service("echo"), tlsIngress("usual.test"), caSecret(t, "ca", ca, nil), tlsSecret(t, "own", "own", "only.test"),
 		// only.test allows only the CBC cipher, and has its own certificate.
 		ingress("only", "only.test", "/", "Prefix", "echo", tlsSection("own", "only.test"), annotations("ssl-ciphers", "ECDHE-ECDSA-AES128-SHA")),
@@ -278,5 +278,5 @@ func TestCiphersOfOneHost(t *testing.T) {
 		t.Error("the host does not show its own certificate")
 	}
 	g.requestOverTLS(tlsClient{}, "guarded.test", 400)
-	g.requestOverTLS(tlsClient{certificate: issueCertificate(t, ca, "a")}, "guarded.test", 200)
+	g.requestOverTLS(tlsClient{certificate: issueCertificate(ca, "a")}, "guarded.test", 200)
 }

@@ -11,12 +11,13 @@ import (
 	"time"
 
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 // collector runs the OTLP receiver of the OpenTelemetry Collector (test/programs/testcollector), which prints each span as a line of JSON.
 type collector struct {
 	address string
-	output  product.Log
+	output  testlog.Buffer
 }
 
 type collectedSpan struct {

@@ -9,6 +9,7 @@ import (
 
 	"headgate/api/admin"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func failedComponents(s admin.Status) (names []string) {
@@ -48,7 +49,7 @@ acme: {email: ops@example.com, ca: "https://%s/directory", caFile: %q}`, g.Metri
 	for _, listener := range occupied {
 		product.Must(t, listener.Close())
 	}
-	product.Replace(t, g.Path("ca.pem"), string(product.CertificatePEM(product.Issue(t, nil, "root"))))
+	product.Replace(t, g.Path("ca.pem"), string(testcert.CertificatePEM(testcert.Issue(nil, "root"))))
 	g.Await(t, "all components have started", func(s admin.Status) bool { return len(s.Degraded()) == 0 })
 	for _, address := range []string{g.Metrics, remote} {
 		conn, err := net.Dial("tcp", address)

@@ -11,6 +11,7 @@ import (
 
 	"headgate/test/kit/backend"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // The gateway fixture keeps its backends by name. A backend lives as long as the test that has started the gateway (g.parentTest), so
@@ -149,5 +150,5 @@ func tlsSection(secret string, hosts ...string) string {
 }
 
 func tlsSecret(t *testing.T, name, commonName string, hosts ...string) string {
-	return "\n" + product.TLSSecret(name, product.Issue(t, nil, commonName, hosts...))
+	return "\n" + product.TLSSecret(name, testcert.Issue(nil, commonName, hosts...))
 }

@@ -46,7 +46,7 @@ func TestAutoHTTP(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Seen", fmt.Sprint(r.TLS != nil, " ", r.RequestURI))
 	}))
-	selfSigned := issueCertificate(t, nil, "peer")
+	selfSigned := issueCertificate(nil, "peer")
 	server.Listener = optionalTLSListener{Listener: server.Listener, config: &tls.Config{Certificates: []tls.Certificate{*selfSigned}}}
 	server.Start()
 	t.Cleanup(server.Close)

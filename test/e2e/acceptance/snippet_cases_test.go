@@ -20,6 +20,7 @@ import (
 	"headgate/test/kit/backend"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 // snippetCase is a row of the tables testdata/snippets-*.tsv. A case has snippets, requests, and assertions about each request. It uses its
@@ -316,7 +317,7 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 	}
 	product.Must(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(conf+"}"), 0o600))
 	cmd := exec.CommandContext(t.Context(), "/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf", "-e", "stderr", "-g", "error_log stderr;")
-	log := &product.Log{}
+	log := &testlog.Buffer{}
 	cmd.Stderr = log
 	product.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })

@@ -15,6 +15,7 @@ import (
 	"headgate/config"
 	"headgate/internal/health"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 // `systemctl status headgate` must also show the health problems (conditions) of two processes that have their own systemd units. This test
@@ -56,7 +57,7 @@ func TestSystemdShowsConditionsOfVIPsAndStreams_Integration(t *testing.T) {
 }
 
 // listenAsSystemd collects the gateway's sd_notify messages, one on each line. Call it before the gateway starts.
-func listenAsSystemd(t *testing.T, g *product.Gateway) *product.Log {
+func listenAsSystemd(t *testing.T, g *product.Gateway) *testlog.Buffer {
 	path := g.Path("notify.sock")
 	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path})
 	product.Must(t, err)
@@ -65,7 +66,7 @@ func listenAsSystemd(t *testing.T, g *product.Gateway) *product.Log {
 		g.Stop() // the daemon needs the socket to send STOPPING=1
 		product.Must(t, socket.Close())
 	})
-	messages := &product.Log{}
+	messages := &testlog.Buffer{}
 	go func() {
 		buffer := make([]byte, 4096)
 		for {

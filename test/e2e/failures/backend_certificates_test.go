@@ -13,6 +13,7 @@ import (
 
 	"headgate/test/kit/backend"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 const podName = "pod.internal"
@@ -22,10 +23,10 @@ func issueWithIntermediates(t *testing.T, root *tls.Certificate, count int) *tls
 	issuer := root
 	var chain [][]byte
 	for i := range count {
-		issuer = product.Issue(t, issuer, fmt.Sprint("intermediate ", i))
+		issuer = testcert.Issue(issuer, fmt.Sprint("intermediate ", i))
 		chain = slices.Concat(issuer.Certificate, chain)
 	}
-	leaf := product.Issue(t, issuer, "pod", podName)
+	leaf := testcert.Issue(issuer, "pod", podName)
 	leaf.Certificate = append(leaf.Certificate, chain...)
 	return leaf
 }
@@ -43,10 +44,10 @@ func startBackendWithCertificate(t *testing.T, certificate *tls.Certificate) str
 // nginx verifies a certificate only after the handshake, and then records the try exactly like a refused connection.
 func TestRefusedBackendCertificates(t *testing.T) {
 	t.Parallel()
-	root := product.Issue(t, nil, "root")
+	root := testcert.Issue(nil, "root")
 	valid, longChain := issueWithIntermediates(t, root, 1), issueWithIntermediates(t, root, 3)
-	untrusted := product.Issue(t, product.Issue(t, nil, "another root"), "pod", podName)
-	expired := product.Sign(t, root, nil, &x509.Certificate{
+	untrusted := testcert.Issue(testcert.Issue(nil, "another root"), "pod", podName)
+	expired := testcert.Sign(root, nil, &x509.Certificate{
 		DNSNames: []string{podName}, NotBefore: time.Now().AddDate(0, 0, -2), NotAfter: time.Now().AddDate(0, 0, -1),
 	})
 	const refused = "endpoint-tls-failed"
@@ -59,7 +60,7 @@ func TestRefusedBackendCertificates(t *testing.T) {
 		{"valid", "HTTPS", []*tls.Certificate{valid}, 1, ""},
 		{"long-chain", "HTTPS", []*tls.Certificate{longChain}, 1, refused},
 		{"raised-depth", "HTTPS", []*tls.Certificate{longChain}, 3, ""},
-		{"other-name", "HTTPS", []*tls.Certificate{product.Issue(t, root, "pod", "other.internal")}, 1, refused},
+		{"other-name", "HTTPS", []*tls.Certificate{testcert.Issue(root, "pod", "other.internal")}, 1, refused},
 		{"other-ca", "HTTPS", []*tls.Certificate{untrusted}, 1, refused},
 		{"expired", "HTTPS", []*tls.Certificate{expired}, 1, refused},
 		{"retried", "HTTPS", []*tls.Certificate{untrusted, untrusted, untrusted, untrusted}, 1, refused},
@@ -68,7 +69,7 @@ func TestRefusedBackendCertificates(t *testing.T) {
 	}
 	g := newTestGateway(t, "")
 	g.Write("ca.yaml",
-		fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(root)))
+		fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", testcert.CertificatePEM(root)))
 	for _, c := range cases {
 		var endpoints []string
 		for _, certificate := range c.pods {

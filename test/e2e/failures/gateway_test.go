@@ -5,6 +5,7 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // gatewayObjects defines a Gateway with one route for each kind of failing backend. The listener "broken" names a Secret that is missing.
@@ -46,7 +47,7 @@ listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 tls: {rejectUnknownNames: true}
 loadBalancer: {pools: [{name: gateways, addresses: [10.244.128.1/32]}]}`)
 	// The backend "hang" never responds, "stall" stops in the middle of the body, "refuse" refuses connections, and "busy" returns 503.
-	s.Write("gateway.yaml", gatewayObjects, product.TLSSecret("tls", product.Issue(t, nil, "good", "good.test")),
+	s.Write("gateway.yaml", gatewayObjects, product.TLSSecret("tls", testcert.Issue(nil, "good", "good.test")),
 		product.Service{Name: "hang"}.At(startBackend(t, hang)), product.Service{Name: "stall"}.At(startBackend(t, stallInBody)),
 		product.Service{Name: "refuse"}.At(refusingEndpoints...), product.Service{Name: "busy"}.At(startBackend(t, respondWith(503))))
 	s.Start()

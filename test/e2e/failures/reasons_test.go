@@ -20,6 +20,7 @@ import (
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // failureCase describes one way to make a request fail, and the reason and HTTP status that the gateway must record for it. Each case gets
@@ -307,7 +308,7 @@ func streamAfterResponse(size int) sender {
 }
 
 func installSharedObjects(t *testing.T, g *testGateway) {
-	ca := product.Issue(t, nil, "ca")
+	ca := testcert.Issue(nil, "ca")
 	// The case ambiguous-url needs a second Ingress on its host, which protects /app/admin with an IP allow-list.
 	const adminIngress = `apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -324,8 +325,8 @@ spec:
 		product.Service{Name: "auth-dead"}.At(refusingEndpoints[0]),
 		product.Service{Name: "h2"}.At(startHTTP2Backend(t, &backend.Backend{})),
 		product.Service{Name: "h2-stream"}.At(startHTTP2Backend(t, abortAfterReading(2<<20))),
-		product.TLSSecret("tls", product.Issue(t, ca, "site", "client-certificate.test", "misdirected.test")),
-		fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(ca)),
+		product.TLSSecret("tls", testcert.Issue(ca, "site", "client-certificate.test", "misdirected.test")),
+		fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", testcert.CertificatePEM(ca)),
 		adminIngress)
 }
 

@@ -14,14 +14,14 @@ import (
 	"testing"
 
 	"headgate/test/kit/httpclient"
-	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // startTLSPod starts an HTTPS backend whose certificate is signed by ca. Its response body is "<protocol> <SNI name>", followed by the
 // common name of the client certificate, if any. The response header From holds the connection's source address. The backend stores
 // each request path in receivedPaths.
 func (s *site) startTLSPod(ca *tls.Certificate, receivedPaths *sync.Map) net.Addr {
-	certificate := product.Sign(s.t, ca, nil, &x509.Certificate{
+	certificate := testcert.Sign(ca, nil, &x509.Certificate{
 		DNSNames: []string{"pod.shop.test", "*.pods.test"}, URIs: []*url.URL{{Scheme: "spiffe", Host: "cluster", Path: "/shop"}},
 	})
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -59,7 +59,7 @@ func TestBackendTLSPolicy(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	var receivedPaths sync.Map
-	ca := product.Issue(s.t, product.Issue(s.t, nil, "root"), "intermediate") // the policies trust this CA without its root
+	ca := testcert.Issue(testcert.Issue(nil, "root"), "intermediate") // the policies trust this CA without its root
 	pod := s.startTLSPod(ca, &receivedPaths)
 	s.applyGateway()
 	s.applyCABundle("ca", ca)
@@ -141,9 +141,9 @@ func TestBackendTLSPolicy(t *testing.T) {
 		}
 	}
 	// Replacing the CA must take effect in spite of pooled connections. A bundle that includes the right CA works again.
-	s.applyCABundle("ca", product.Issue(s.t, nil, "another"))
+	s.applyCABundle("ca", testcert.Issue(nil, "another"))
 	s.awaitResponse(httpclient.Request{URL: "http://a.test/name", Via: sameWorker}, "502")
-	s.applyCABundle("ca", product.Issue(s.t, nil, "another"), ca)
+	s.applyCABundle("ca", testcert.Issue(nil, "another"), ca)
 	s.awaitResponse(httpclient.Request{URL: "http://a.test/name", Via: sameWorker}, "200")
 }
 
@@ -153,7 +153,7 @@ func TestClientCertificateOfEachGateway(t *testing.T) {
 	t.Parallel()
 	s, withClientCert := newSite(t), newSite(t) // The second site only provides an address for the Gateway "known", and a client for it.
 	var receivedPaths sync.Map
-	ca := product.Issue(s.t, nil, "ca")
+	ca := testcert.Issue(nil, "ca")
 	s.applyService("pod", s.startTLSPod(ca, &receivedPaths))
 	s.applyCABundle("ca", ca)
 	s.applyGateway()
@@ -167,7 +167,7 @@ func TestClientCertificateOfEachGateway(t *testing.T) {
 	s.awaitResponse(r, "200")
 	withClientCert.awaitResponse(r, "500")
 	for _, subject := range []string{"first", "renewed"} {
-		s.applyTLSSecret("client", product.Issue(s.t, ca, subject, "gateway.test"))
+		s.applyTLSSecret("client", testcert.Issue(ca, subject, "gateway.test"))
 		s.eventually(func() error {
 			if got := withClientCert.send(r); got.Body != "HTTP/1.1 pod.shop.test "+subject {
 				return fmt.Errorf("got %s %q", got, got.Body)
@@ -185,7 +185,7 @@ func TestAPolicyThatCannotBeReadClosesItsBackend(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	var receivedPaths sync.Map
-	ca := product.Issue(s.t, nil, "ca")
+	ca := testcert.Issue(nil, "ca")
 	s.applyGateway()
 	s.applyCABundle("ca", ca)
 	s.applyService("pod", s.startTLSPod(ca, &receivedPaths))

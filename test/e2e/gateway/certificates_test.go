@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func (s *site) applyTLSSecret(name string, certificate *tls.Certificate) {
@@ -15,5 +16,5 @@ func (s *site) applyTLSSecret(name string, certificate *tls.Certificate) {
 func (s *site) applyCABundle(name string, authorities ...*tls.Certificate) {
 	s.t.Helper()
 	s.apply("bundle-"+name, fmt.Sprintf(`{apiVersion: v1, kind: ConfigMap, metadata: {name: %s}, data: {ca.crt: %q}}`,
-		name, product.CertificatePEM(authorities...)))
+		name, testcert.CertificatePEM(authorities...)))
 }

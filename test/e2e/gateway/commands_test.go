@@ -13,6 +13,7 @@ import (
 	"headgate/api/admin"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // commandRoutes has two deliberate mistakes for the commands to report: the Service "gone" does not exist, and the route "typo" misspells
@@ -42,7 +43,7 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	).Replace
 	s.startEchoBackends("web")
 	other.startEchoBackends("far")
-	s.applyTLSSecret("cert", product.Issue(s.t, nil, "shop", "*.commands.test"))
+	s.applyTLSSecret("cert", testcert.Issue(nil, "shop", "*.commands.test"))
 	const withCertificate = "protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: cert}]}"
 	// The listener "blog" gets no route, and the Secret of the listener "bare" does not exist.
 	s.applyGateway("{name: http, port: 80, protocol: HTTP}",

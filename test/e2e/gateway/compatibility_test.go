@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/httpclient"
-	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // supportsEarlyHints reports whether nginx is version 1.29 or newer. Older versions treat 103 Early Hints as the final response.
@@ -21,7 +21,7 @@ func (s *site) supportsEarlyHints() bool {
 func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.applyTLSSecret("cert", product.Issue(t, nil, "edge", "a.test"))
+	s.applyTLSSecret("cert", testcert.Issue(nil, "edge", "a.test"))
 	s.applyGateway("{name: http, port: 80, protocol: HTTP}",
 		"{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
 	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -51,7 +51,7 @@ func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 func TestGRPCAndHTTPShareAHostName(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.applyTLSSecret("cert", product.Issue(t, nil, "edge", "a.test"))
+	s.applyTLSSecret("cert", testcert.Issue(nil, "edge", "a.test"))
 	s.applyGateway("{name: https, port: 443, protocol: HTTPS, hostname: a.test, tls: {certificateRefs: [{name: cert}]}}")
 	for _, name := range []string{"page", "grpc"} {
 		s.startBackend(name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Backend", name+" "+r.Proto) }))
@@ -138,7 +138,7 @@ func TestATCPRouteBehindTLS(t *testing.T) {
 	s := newSite(t)
 	s.startGreeter("mqtt", nil)
 	s.startGreeter("db", nil)
-	s.applyTLSSecret("edge", product.Issue(t, nil, "edge", "*.sni.test"))
+	s.applyTLSSecret("edge", testcert.Issue(nil, "edge", "*.sni.test"))
 	const terminate = "protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}"
 	s.applyGateway("{name: any, port: 8883, "+terminate+"}", "{name: named, port: 8884, hostname: mqtt.sni.test, "+terminate+"}",
 		"{name: through, port: 8885, protocol: TLS, tls: {mode: Passthrough}}")

@@ -10,6 +10,7 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // If edits make an HTTPRoute and a TLS Secret invalid, the gateway keeps serving their last valid versions, even after a restart. The
@@ -22,7 +23,7 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 		const ruleFormat = "{name: %s, matches: [{path: {type: RegularExpression, value: '%s'}}], backendRefs: [{name: %s, port: 80}]}"
 		s.apply("routes", routeManifest("HTTPRoute", "shop", "fallback.test", fmt.Sprintf(ruleFormat, ruleName, pattern, service)))
 	}
-	certificate := product.Issue(s.t, nil, "shop", "fallback.test")
+	certificate := testcert.Issue(nil, "shop", "fallback.test")
 	cartRequest := httpclient.Request{URL: "https://fallback.test:8371/cart/1"}
 	s.startEchoBackends("old", "new")
 	s.applyTLSSecret("cert", certificate)
@@ -85,8 +86,8 @@ func TestABadEditKeepsTheBackendsOfATLSRoute(t *testing.T) {
 		spec := fmt.Sprintf("{parentRefs: [{name: edge}], hostnames: [db.test], rules: [%s]}", rule)
 		s.apply("route", fmt.Sprintf("{kind: TLSRoute, metadata: {name: db}, spec: %s}", spec))
 	}
-	s.startGreeter("old", product.Issue(s.t, nil, "pod", "pod"))
-	s.startGreeter("new", product.Issue(s.t, nil, "pod", "pod"))
+	s.startGreeter("old", testcert.Issue(nil, "pod", "pod"))
+	s.startGreeter("new", testcert.Issue(nil, "pod", "pod"))
 	s.applyGateway("{name: tls, port: 8373, protocol: TLS, tls: {mode: Passthrough}}")
 	applyRoute("old", "7")
 	s.awaitGreetings(map[string]string{"db.test:8373": "old as pod"})

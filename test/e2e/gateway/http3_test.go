@@ -17,6 +17,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func (s *site) http3Transport(clientCert *tls.Certificate) http.RoundTripper {
@@ -107,13 +108,13 @@ func TestGatewayOverHTTP3(t *testing.T) {
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8170"], https: ["0.0.0.0:8171"], http3: true}
 publish: {httpsPort: 8171}`)
 	// A certificate without hostnames is a CA, so the client certificates get the dummy hostnames "e" and "p".
-	ca, partnerCA := product.Issue(s.t, nil, "ca"), product.Issue(s.t, nil, "partners")
-	employee := product.Issue(s.t, ca, "employee", "e")
-	partner := product.Issue(s.t, partnerCA, "partner", "p")
+	ca, partnerCA := testcert.Issue(nil, "ca"), testcert.Issue(nil, "partners")
+	employee := testcert.Issue(ca, "employee", "e")
+	partner := testcert.Issue(partnerCA, "partner", "p")
 	noCertificate := &tls.Certificate{}
 	s.applyCABundle("ca", ca)      // the ConfigMap that verifies the backend "pod"
 	s.applyCABundle("clients", ca) // the ConfigMap that verifies clients
-	s.applyTLSSecret("server", product.Issue(s.t, nil, "server", "*.quic.test"))
+	s.applyTLSSecret("server", testcert.Issue(nil, "server", "*.quic.test"))
 	s.routeListenersToEchoes("a", "b")
 	s.applyService("pod", s.startTLSPod(ca, &sync.Map{}))
 	s.startBackend("tries", &scriptedBackend{tries: map[string][]time.Time{}})

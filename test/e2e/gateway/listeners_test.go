@@ -16,6 +16,7 @@ import (
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // routeListenersToEchoes gives each named listener of the Gateway "edge" a route to an echo backend with the listener's name.
@@ -111,8 +112,8 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 	dedicated, onHost := newSite(t), newSite(t).withAddress(hostAddress)
 	dedicated.routeListenersToEchoes("http")
 	dedicated.applyGateway()
-	onHost.applyTLSSecret("ingress", product.Issue(onHost.t, nil, "ingress", "shop.beside.example"))
-	onHost.applyTLSSecret("gateway", product.Issue(onHost.t, nil, "gateway", "*.beside.example"))
+	onHost.applyTLSSecret("ingress", testcert.Issue(nil, "ingress", "shop.beside.example"))
+	onHost.applyTLSSecret("gateway", testcert.Issue(nil, "gateway", "*.beside.example"))
 	onHost.applyIngress("shop.beside.example", "", "tls: [{hosts: [shop.beside.example], secretName: ingress}]")
 	onHost.routeListenersToEchoes("secure", "extra")
 	onHost.apply("gateway",
@@ -199,7 +200,7 @@ func TestIPv6ListenerSurvivesNginxMasterCrash(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).withAddress("::1")
 	s.startOwnDaemon(`listeners: {http: ["[::1]:8130"], https: []}`)
-	s.applyTLSSecret("six", product.Issue(s.t, nil, "six", "six.example"))
+	s.applyTLSSecret("six", testcert.Issue(nil, "six", "six.example"))
 	s.routeListenersToEchoes("before", "after")
 	const listener = "{name: %s, port: 8131, protocol: HTTPS, tls: {certificateRefs: [{name: six}]}}"
 	s.applyGateway(fmt.Sprintf(listener, "before"))

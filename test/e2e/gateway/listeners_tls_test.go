@@ -12,6 +12,7 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // awaitWithCertificate repeats a request until it has the result want, and the server's certificate has the given common name.
@@ -31,10 +32,10 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
 	s.applyTLSSecret("rsa",
-		product.Sign(s.t, nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: "rsa"}, DNSNames: []string{"*.cert.example"}}))
-	s.applyTLSSecret("ecdsa", product.Issue(s.t, nil, "ecdsa", "*.cert.example"))
-	s.applyTLSSecret("deep", product.Issue(s.t, nil, "deep", "a.b.cert.example"))
-	s.applyTLSSecret("exact", product.Issue(s.t, nil, "exact", "exact.cert.example"))
+		testcert.Sign(nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: "rsa"}, DNSNames: []string{"*.cert.example"}}))
+	s.applyTLSSecret("ecdsa", testcert.Issue(nil, "ecdsa", "*.cert.example"))
+	s.applyTLSSecret("deep", testcert.Issue(nil, "deep", "a.b.cert.example"))
+	s.applyTLSSecret("exact", testcert.Issue(nil, "exact", "exact.cert.example"))
 	s.routeListenersToEchoes("wide", "exact", "broken")
 	s.applyGateway(`{name: wide, port: 443, protocol: HTTPS, hostname: "*.cert.example", tls: {certificateRefs: [{name: rsa}, `+
 		`{name: ecdsa}, {name: deep}]}}`,
@@ -61,7 +62,7 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	s.awaitOutput("explain https://broken.cert.example/", "the connection is closed", "missing")
 
 	// A renewed certificate takes effect, and stays in use when its Secret becomes invalid.
-	s.applyTLSSecret("exact", product.Issue(s.t, nil, "renewed", "exact.cert.example"))
+	s.applyTLSSecret("exact", testcert.Issue(nil, "renewed", "exact.cert.example"))
 	s.awaitWithCertificate(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
 	s.apply("secret-exact",
 		"{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: exact}, stringData: {tls.crt: x, tls.key: x}}")
@@ -71,7 +72,7 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	// An Ingress for the same hostname requires client certificates, and so responds with 400 to a client without one. That must not affect
 	// the Gateway, which is on another address.
 	s.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}",
-		product.CertificatePEM(product.Issue(s.t, nil, "ca"))))
+		testcert.CertificatePEM(testcert.Issue(nil, "ca"))))
 	s.applyIngress("a.cert.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca",
 		"tls: [{hosts: [a.cert.example], secretName: ecdsa}]")
 	s.withAddress(hostAddress).awaitResponse(httpclient.Request{URL: "https://a.cert.example/"}, "400")
@@ -89,20 +90,20 @@ func clientTLSConfig(clientCert *tls.Certificate, maxVersion uint16) *tls.Config
 // Port 443 requires a client certificate from the staff CA, and port 8121 from the partners' CA. Port 8122 accepts every client.
 func TestClientCertificatesPerPort(t *testing.T) {
 	s := newSite(t)
-	staffCA := product.Issue(s.t, nil, "staff")
-	rootCA := product.Issue(s.t, nil, "root")
-	partnerCA := product.Issue(s.t, rootCA, "partners") // an intermediate CA, which must be trusted without its root
-	employee := product.Issue(s.t, staffCA, "employee", "e")
-	partner := product.Issue(s.t, partnerCA, "partner", "p")
+	staffCA := testcert.Issue(nil, "staff")
+	rootCA := testcert.Issue(nil, "root")
+	partnerCA := testcert.Issue(rootCA, "partners") // an intermediate CA, which must be trusted without its root
+	employee := testcert.Issue(staffCA, "employee", "e")
+	partner := testcert.Issue(partnerCA, "partner", "p")
 	noCertificate := &tls.Certificate{}
 	// This CA has the same name as the staff CA, so only the signature check rejects its certificates. That check leaves entries in
 	// OpenSSL's error queue, which nginx must not log as alerts.
-	fakeStaffCA := product.Issue(s.t, nil, "staff")
+	fakeStaffCA := testcert.Issue(nil, "staff")
 	fakeStaffCA.Leaf.SubjectKeyId = nil // otherwise the key ID would already tell the two CAs apart
-	stranger := product.Issue(s.t, fakeStaffCA, "stranger", "s")
+	stranger := testcert.Issue(fakeStaffCA, "stranger", "s")
 	s.applyCABundle("staff", staffCA)
 	s.applyCABundle("partners", partnerCA)
-	s.applyTLSSecret("server", product.Issue(s.t, nil, "server", "mtls.example"))
+	s.applyTLSSecret("server", testcert.Issue(nil, "server", "mtls.example"))
 	s.routeListenersToEchoes("staff", "partners", "lax")
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}],
   tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}]}}, perPort: [

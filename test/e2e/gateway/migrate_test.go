@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/httpclient"
-	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // ingressToMigrate returns an Ingress that routes a path of <host>.migrate.test to a Service. Only the host "secure" gets TLS.
@@ -32,7 +32,7 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 	s := newSite(t)
 	s.startBackend("web", echoHandler("web"))
 	s.startBackend("next", echoHandler("next"))
-	s.applyTLSSecret("tls", product.Issue(s.t, nil, "secure", "secure.migrate.test"))
+	s.applyTLSSecret("tls", testcert.Issue(nil, "secure", "secure.migrate.test"))
 	s.apply("ingresses", strings.Join([]string{
 		ingressToMigrate("shop", "shop", "/", "web", "app-root: /app", "server-alias: alias.migrate.test", `enable-cors: "true"`,
 			`cors-allow-origin: "https://a.test"`),

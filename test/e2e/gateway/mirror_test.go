@@ -15,6 +15,7 @@ import (
 	"headgate/test/kit/backend"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func mirrorTo(name string, fields ...string) string {
@@ -25,9 +26,9 @@ func mirrorTo(name string, fields ...string) string {
 // expects <name>.test, so any other certHost fails verification.
 func (s *site) startTLSBackend(name, certHost string, handler http.Handler) {
 	s.t.Helper()
-	ca := product.Issue(s.t, nil, "authority")
+	ca := testcert.Issue(nil, "authority")
 	server := httptest.NewUnstartedServer(handler)
-	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(s.t, ca, certHost, certHost)}}
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{*testcert.Issue(ca, certHost, certHost)}}
 	server.EnableHTTP2 = true
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.StartTLS()
@@ -124,7 +125,7 @@ func TestMirrorFilters(t *testing.T) {
 
 func TestMirrorOfGRPC(t *testing.T) {
 	s, mirrors := newSite(t), mirrorBackends{}
-	s.applyTLSSecret("tls", product.Issue(s.t, nil, "shop", "shop.test"))
+	s.applyTLSSecret("tls", testcert.Issue(nil, "shop", "shop.test"))
 	s.applyGateway("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}")
 	s.startBackend("copy", mirrors.add("copy"))
 	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

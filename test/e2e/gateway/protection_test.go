@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // This file checks that access control fails closed: a typo, an invalid edit or a conflict must not expose a protected path. A path
@@ -458,7 +458,7 @@ func TestDefaultAllowListAppliesToTLSAndTCPRoutes(t *testing.T) {
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8402"], https: []}
 ingressDefaults: {allowlistSourceRange: [192.0.2.0/24]}`)
 	s.startGreeter("plain", nil)
-	s.applyTLSSecret("edge", product.Issue(s.t, nil, "edge", "*.sni.test"))
+	s.applyTLSSecret("edge", testcert.Issue(nil, "edge", "*.sni.test"))
 	s.applyGateway(`{name: db, port: 8403, protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`,
 		`{name: tcp, port: 8404, protocol: TCP}`)
 	s.applyTLSRoute("db", "db", "db.sni.test", "{name: plain, port: 80}")

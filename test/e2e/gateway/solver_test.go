@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/httpclient"
-	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 const challengePrefix = "/.well-known/acme-challenge/"
@@ -43,7 +43,7 @@ func TestACMESolverIsServedOnHostOfHTTPRoute(t *testing.T) {
 				// A Gateway without spec.addresses is served on the host's own address.
 				edge.address, specAddresses = hostAddress, ""
 			}
-			edge.applyTLSSecret("cert", product.Issue(t, nil, "listener", host))
+			edge.applyTLSSecret("cert", testcert.Issue(nil, "listener", host))
 			edge.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge},
 			    spec: {gatewayClassName: headgate, addresses: [%s], listeners: [
   {name: http, port: 80, protocol: HTTP, hostname: %s, %s},
@@ -84,7 +84,7 @@ func TestACMESolverTakesOnlyItsPathFromWildcardListener(t *testing.T) {
 	s := newSite(t).withAddress(hostAddress)
 	domain := s.namespace + ".wide.test"
 	s.startEchoBackends("web")
-	s.applyTLSSecret("cert", product.Issue(t, nil, "listener", "*."+domain))
+	s.applyTLSSecret("cert", testcert.Issue(nil, "listener", "*."+domain))
 	s.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
 	    listeners: [{name: http, port: 80, protocol: HTTP, hostname: %q},
   {name: https, port: 443, protocol: HTTPS, hostname: %[1]q, tls: {certificateRefs: [{name: cert}]}}]}}`, "*."+domain))

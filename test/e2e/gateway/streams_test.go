@@ -13,6 +13,7 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // startGreeter starts a TCP backend that greets each client with its name, and applies a Service for it. The backend uses TLS unless
@@ -110,9 +111,9 @@ func TestTLSRoutes(t *testing.T) {
 	s := newSite(t)
 	s.startEchoBackends("web")
 	s.startGreeter("plain", nil)
-	s.startGreeter("one", product.Issue(s.t, nil, "pod", "pod"))
-	s.startGreeter("two", product.Issue(s.t, nil, "pod", "pod"))
-	s.applyTLSSecret("edge", product.Issue(s.t, nil, "edge", "*.sni.test"))
+	s.startGreeter("one", testcert.Issue(nil, "pod", "pod"))
+	s.startGreeter("two", testcert.Issue(nil, "pod", "pod"))
+	s.applyTLSSecret("edge", testcert.Issue(nil, "edge", "*.sni.test"))
 	s.applyGateway(`{name: wide, port: 443, protocol: TLS, hostname: "*.sni.test", tls: {mode: Passthrough}}`,
 		`{name: idle, port: 443, protocol: TLS, hostname: "*.idle.sni.test", tls: {mode: Passthrough}}`,
 		`{name: db, port: 443, protocol: TLS, hostname: db.sni.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`,
@@ -161,7 +162,7 @@ func TestTLSRoutes(t *testing.T) {
 	s.awaitVerbatimOutput("diff --manifests "+t.TempDir(), "of TLSRoute "+s.namespace+"/db")
 
 	// Renew the certificate, and give the route "narrow" another hostname. x.y.b.sni.test must then go to the route "wide".
-	s.applyTLSSecret("edge", product.Issue(s.t, nil, "renewed", "*.sni.test"))
+	s.applyTLSSecret("edge", testcert.Issue(nil, "renewed", "*.sni.test"))
 	s.applyTLSRoute("narrow", "wide", `other.sni.test`, `{name: two, port: 80}`)
 	s.awaitGreetings(map[string]string{"db.sni.test:443": "plain as renewed", "x.y.b.sni.test:443": "one as pod"})
 }
@@ -170,10 +171,10 @@ func TestTLSRoutes(t *testing.T) {
 // first with a wrong hostname, and then with a missing CA bundle.
 func TestBackendTLSOfStreams(t *testing.T) {
 	s := newSite(t)
-	ca := product.Issue(s.t, nil, "ca")
+	ca := testcert.Issue(nil, "ca")
 	s.applyCABundle("ca", ca)
-	s.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
-	s.applyTLSSecret("edge", product.Issue(s.t, nil, "edge", "ends.test"))
+	s.startGreeter("db", testcert.Issue(ca, "pod", "db.internal"))
+	s.applyTLSSecret("edge", testcert.Issue(nil, "edge", "ends.test"))
 	s.applyGateway(`{name: tcp, port: 5432, protocol: TCP}`,
 		`{name: passes, port: 443, protocol: TLS, hostname: passes.test, tls: {mode: Passthrough}}`,
 		`{name: ends, port: 443, protocol: TLS, hostname: ends.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`)

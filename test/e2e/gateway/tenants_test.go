@@ -11,6 +11,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // These tests check that namespaces, and other programs on the host, cannot take each other's hostnames and ports.
@@ -22,11 +23,11 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	s, rival := newSite(t).withAddress(hostAddress), newSite(t).withAddress(hostAddress)
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8150"], https: ["0.0.0.0:8151"]}`)
 	rival.daemon = s.daemon
-	staffCA, rivalCA := product.Issue(s.t, nil, "staff"), product.Issue(s.t, nil, "strangers")
+	staffCA, rivalCA := testcert.Issue(nil, "staff"), testcert.Issue(nil, "strangers")
 	s.applyCABundle("staff", staffCA)
-	s.applyTLSSecret("own", product.Issue(s.t, nil, "own", "*.old.example"))
+	s.applyTLSSecret("own", testcert.Issue(nil, "own", "*.old.example"))
 	s.startEchoBackends("route")
-	s.startGreeter("db", product.Issue(s.t, nil, "pod", "pod"))
+	s.startGreeter("db", testcert.Issue(nil, "pod", "pod"))
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
   tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}]}}}},
   listeners: [{name: http, port: 8150, protocol: HTTP}, {name: https, port: 8151, protocol: HTTPS, tls: {certificateRefs: [{name: own}]}},
@@ -42,13 +43,13 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 			route.kind, route.name, route.hostnames, route.service))
 	}
 	const shopURL = "https://shop.old.example:8151/"
-	employee := product.Issue(s.t, staffCA, "employee", "e")
+	employee := testcert.Issue(staffCA, "employee", "e")
 	// expectOldRoutesIntact runs after each object with which the rival tries to take the three routes over.
 	expectOldRoutesIntact := func() {
 		t.Helper()
 		// An employee reaches the backend "route", and sees the certificate "own". Clients with the rival's certificate, or none, are refused.
 		s.awaitWithCertificate(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(employee, tls.VersionTLS13)}, "route", "own")
-		stranger := product.Issue(s.t, rivalCA, "stranger", "s")
+		stranger := testcert.Issue(rivalCA, "stranger", "s")
 		s.expectResponse(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(stranger, tls.VersionTLS13)}, "closed")
 		s.expectResponse(httpclient.Request{URL: shopURL}, "closed")
 		for _, host := range []string{"shop.old.example", "blog.example", "unnamed.example"} {
@@ -60,9 +61,9 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	s.awaitOutput("gateways "+s.namespace+"/edge", s.namespace+"/named", s.namespace+"/any")
 
 	// The rival's Gateway claims blog.example and b.db.example, which are taken, and free.example, which it may have.
-	rival.applyTLSSecret("rival", product.Issue(s.t, nil, "rival", "*.old.example"))
+	rival.applyTLSSecret("rival", testcert.Issue(nil, "rival", "*.old.example"))
 	rival.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}",
-		product.CertificatePEM(rivalCA)))
+		testcert.CertificatePEM(rivalCA)))
 	rival.routeListenersToEchoes("free")
 	rival.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [
   {name: blog, port: 8150, protocol: HTTP, hostname: blog.example}, {name: free, port: 8150, protocol: HTTP, hostname: free.example},
@@ -107,9 +108,9 @@ func TestTCPListenerPortConflicts(t *testing.T) {
 	s.awaitOutput("gateways "+s.namespace+"/edge", "8152/TCP - 0 serving")
 
 	t.Log("the socket of headgate's own TCP proxy, the stream process, does not count as a conflict")
-	ca := product.Issue(s.t, nil, "ca")
+	ca := testcert.Issue(nil, "ca")
 	s.applyCABundle("ca", ca)
-	s.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
+	s.startGreeter("db", testcert.Issue(ca, "pod", "db.internal"))
 	// The kernel normally forwards TCP, but it cannot encrypt. So a BackendTLSPolicy makes the stream process listen on the port.
 	tlsPolicy := backendPolicy("db", trustCA+"hostname: db.internal")
 	const tcpRoute = `{kind: TCPRoute, metadata: {name: db},
@@ -161,9 +162,9 @@ func TestATeamOpensPortsWithAListenerSet(t *testing.T) {
 	s, team := newSite(t), newSite(t)
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}],
   allowedListeners: {namespaces: {from: All}}, listeners: [{name: http, port: 80, protocol: HTTP}]}}`)
-	ca := product.Issue(s.t, nil, "ca")
+	ca := testcert.Issue(nil, "ca")
 	team.applyCABundle("ca", ca)
-	team.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
+	team.startGreeter("db", testcert.Issue(ca, "pod", "db.internal"))
 	const spec = "parentRefs: [{kind: ListenerSet, name: db}], rules: [{backendRefs: [{name: db, port: 80}]}]"
 	team.apply("tls", "{kind: TLSRoute, metadata: {name: db}, spec: {hostnames: [db.example], "+spec+"}}")
 	// The backend db speaks only TLS, so the TCPRoute needs a BackendTLSPolicy.

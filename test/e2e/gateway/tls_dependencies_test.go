@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 const day = 24 * time.Hour
@@ -22,7 +23,7 @@ const day = 24 * time.Hour
 // yearOld returns a certificate that was issued a year ago, and has the given time left. Without hostnames it is a CA.
 func yearOld(t *testing.T, issuer *tls.Certificate, name string, left time.Duration, hostnames ...string) *tls.Certificate {
 	t.Helper()
-	return product.Sign(t, issuer, nil, &x509.Certificate{
+	return testcert.Sign(issuer, nil, &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, DNSNames: hostnames, IsCA: len(hostnames) == 0,
 		NotBefore: time.Now().Add(-365 * day), NotAfter: time.Now().Add(left),
 	})
@@ -33,7 +34,7 @@ func revocationList(t *testing.T, ca *tls.Certificate, age, left time.Duration) 
 	list := &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: time.Now().Add(-age), NextUpdate: time.Now().Add(left)}
 	der, err := x509.CreateRevocationList(rand.Reader, list, ca.Leaf, ca.PrivateKey.(crypto.Signer))
 	product.Must(t, err)
-	return product.PEM("X509 CRL", der)
+	return testcert.PEM("X509 CRL", der)
 }
 
 func (s *site) applyCASecret(name string, bundle, lists []byte) {
@@ -75,13 +76,13 @@ func (s *site) awaitExpiryWarnings(want ...string) {
 func TestTLSDependenciesOfIngressesWarnBeforeTheyExpire(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	pem, hostnames := product.CertificatePEM, "*."+s.namespace+".test"
+	pem, hostnames := testcert.CertificatePEM, "*."+s.namespace+".test"
 	lasting, ending := yearOld(t, nil, "lasting", 900*day), yearOld(t, nil, "ending", 10*day)
 	intermediate := yearOld(t, lasting, "intermediate", 10*day)
 	leaf, belowIntermediate := yearOld(t, lasting, "leaf", 200*day, hostnames), yearOld(t, intermediate, "leaf", 200*day, hostnames)
 	s.applyService("web", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 9})
-	s.apply("certificates", product.RawTLSSecret("spare", pem(leaf, intermediate), product.KeyPEM(leaf))+"\n"+
-		product.RawTLSSecret("chain", pem(belowIntermediate, intermediate), product.KeyPEM(belowIntermediate))+"\n"+
+	s.apply("certificates", product.RawTLSSecret("spare", pem(leaf, intermediate), testcert.KeyPEM(leaf))+"\n"+
+		product.RawTLSSecret("chain", pem(belowIntermediate, intermediate), testcert.KeyPEM(belowIntermediate))+"\n"+
 		product.TLSSecret("shown", yearOld(t, lasting, "edge", 10*day, "edge.test")))
 	s.applyCASecret("clients", pem(ending), nil)
 	s.applyCASecret("rotated", pem(ending, lasting), nil)

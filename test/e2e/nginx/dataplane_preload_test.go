@@ -14,6 +14,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // The nginx workers parse new certificates in the background, before any client needs them. To observe that, the test adds a broken
@@ -27,9 +28,9 @@ func TestCertificatesAreParsedBeforeTheFirstClient(t *testing.T) {
 	product.Must(t, err)
 	keys := map[string]crypto.Signer{"rsa.test": rsaKey, "ed25519.test": edwardsKey, "ecdsa.test": nil}
 	for name, key := range keys {
-		c := product.Sign(t, nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}})
+		c := testcert.Sign(nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}})
 		id := model.CertificateID("d/" + name)
-		p.model.Certificates = append(p.model.Certificates, &model.Certificate{ID: id, Chain: c.Certificate, Key: product.KeyDER(c)})
+		p.model.Certificates = append(p.model.Certificates, &model.Certificate{ID: id, Chain: c.Certificate, Key: testcert.KeyDER(c)})
 		p.model.Hosts = append(p.model.Hosts, &model.Host{Name: model.HostName(name), TLS: true, Certificate: id})
 	}
 	pushBroken := func(id model.CertificateID) {

@@ -15,6 +15,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 type testCA struct {
@@ -24,17 +25,17 @@ type testCA struct {
 }
 
 func newTestCA(t *testing.T, name string) *testCA {
-	root := product.Issue(t, nil, name)
-	return &testCA{t, root, product.CertificatePEM(root)}
+	root := testcert.Issue(nil, name)
+	return &testCA{t, root, testcert.CertificatePEM(root)}
 }
 
 func (ca *testCA) issuePEM(name string) (certificate, key []byte) {
 	c := ca.keyPair(name)
-	return product.CertificatePEM(&c), product.KeyPEM(&c)
+	return testcert.CertificatePEM(&c), testcert.KeyPEM(&c)
 }
 
 func (ca *testCA) keyPair(name string) tls.Certificate {
-	return *product.Issue(ca.t, ca.root, name, name)
+	return *testcert.Issue(ca.root, name, name)
 }
 
 func (ca *testCA) pool() *x509.CertPool {

@@ -30,6 +30,7 @@ import (
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func TestMain(m *testing.M) {
@@ -505,15 +506,15 @@ func freeAddress(t testing.TB) netip.AddrPort { return netip.MustParseAddrPort(p
 
 func selfSignedCertificate(t *testing.T, id model.CertificateID, names ...string) *model.Certificate {
 	t.Helper()
-	c := product.Issue(t, nil, names[0], names...)
-	return &model.Certificate{ID: id, Chain: c.Certificate, Key: product.KeyDER(c), NotAfter: c.Leaf.NotAfter}
+	c := testcert.Issue(nil, names[0], names...)
+	return &model.Certificate{ID: id, Chain: c.Certificate, Key: testcert.KeyDER(c), NotAfter: c.Leaf.NotAfter}
 }
 
 func writeCertificateFiles(t testing.TB, certPath, keyPath string, names ...string) {
 	t.Helper()
-	c := product.Issue(t, nil, names[0], names...)
-	product.Replace(t, certPath, string(product.CertificatePEM(c)))
-	product.Replace(t, keyPath, string(product.KeyPEM(c)))
+	c := testcert.Issue(nil, names[0], names...)
+	product.Replace(t, certPath, string(testcert.CertificatePEM(c)))
+	product.Replace(t, keyPath, string(testcert.KeyPEM(c)))
 }
 
 // testRequest describes a client request. Each request uses a new connection.

@@ -12,6 +12,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/internal/sorted"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 // TestAStalledLogBlocksNoRequest sends each log into a pipe that nobody reads, as happens when journald or a log shipper hangs.
@@ -59,7 +60,7 @@ func TestAStalledLogBlocksNoRequest(t *testing.T) {
 			}
 
 			// Start reading the pipe. Logging must resume, and keep working after the logs are reopened and after a reload.
-			var received product.Log
+			var received testlog.Buffer
 			go func() {
 				for lines := bufio.NewScanner(pipe); lines.Scan(); {
 					if strings.Contains(lines.Text(), "/dead/after") {

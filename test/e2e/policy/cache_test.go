@@ -19,6 +19,7 @@ import (
 	"headgate/api/admin"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // The cache is small, so that tests can reach its limits. With 16 MiB, a cacheable response may have 64 KiB, and a response of unknown
@@ -105,7 +106,7 @@ spec:
       filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: disabled}}]`
 
 func newCacheSite(t *testing.T) *cacheSite {
-	s := &cacheSite{daemon: newDaemon(t, cacheSettings), origin: newCacheOrigin(t), ca: product.Issue(t, nil, "ca")}
+	s := &cacheSite{daemon: newDaemon(t, cacheSettings), origin: newCacheOrigin(t), ca: testcert.Issue(nil, "ca")}
 	product.DependOnSources(t)
 	originAddress := s.origin.address()
 	httpPort := s.HTTP[strings.LastIndex(s.HTTP, ":")+1:]
@@ -134,7 +135,7 @@ func newCacheSite(t *testing.T) *cacheSite {
 		cachePolicy("keys", "cache: {ttl: 1h}, authenticate: [{apiKey: {secret: keys, from: X-Badge}}]"),
 		"apiVersion: v1\nkind: Secret\nmetadata: {name: keys}\nstringData: {ann: key-of-ann-0123456789, bob: key-of-bob-0123456789}",
 		fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: \"ann:%s\\nbob:%[1]s\"}", password),
-		fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: ca}\nstringData: {ca.crt: %q}", product.CertificatePEM(s.ca)),
+		fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: ca}\nstringData: {ca.crt: %q}", testcert.CertificatePEM(s.ca)),
 
 		cacheIngress("plain", "web", "plain"),
 		cacheIngress("short", "web", "short"),
@@ -307,7 +308,7 @@ func (s *cacheSite) testSeparatesUsers(t *testing.T) {
 	c := s.client(t, "certificate")
 	for range 2 { // two different certificates with the same subject
 		client := c.HTTPClient()
-		client.TLS = &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{*product.Issue(t, s.ca, "client")}}
+		client.TLS = &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{*testcert.Issue(s.ca, "client")}}
 		transport := client.Transport()
 		transport.DisableKeepAlives = true
 		c.base, c.via = "https://certificate.test", transport

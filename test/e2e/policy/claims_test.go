@@ -12,6 +12,7 @@ import (
 	"headgate/ops/echo"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func withPassword(credentials string) string {
@@ -173,13 +174,13 @@ func TestExternalAuthCombinedWithOtherMethods(t *testing.T) {
 func TestExternalAuthServerURLs(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	ca := product.Issue(t, nil, "authority")
+	ca := testcert.Issue(nil, "authority")
 	server := httptest.NewUnstartedServer(http.HandlerFunc(authenticateByCookie))
-	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(t, ca, "auth", "auth."+s.namespace+".svc")}}
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{*testcert.Issue(ca, "auth", "auth."+s.namespace+".svc")}}
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // handshakes fail on purpose
 	server.StartTLS()
 	t.Cleanup(server.Close)
-	s.applyConfigMap("ca", "ca.crt", string(product.PEM("CERTIFICATE", ca.Certificate[0])))
+	s.applyConfigMap("ca", "ca.crt", string(testcert.PEM("CERTIFICATE", ca.Certificate[0])))
 	// Both Services lead to the server, but its certificate names only "auth".
 	for _, name := range []string{"auth", "other"} {
 		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))

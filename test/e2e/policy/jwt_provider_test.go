@@ -23,6 +23,7 @@ import (
 	"github.com/miekg/dns"
 
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // keyServer is a fake JWT issuer with OpenID discovery, and with a JWKS endpoint that publishes its public keys.
@@ -50,7 +51,7 @@ func (k *keyServer) listenTLS(authority *tls.Certificate, host string) *keyServe
 		template = &x509.Certificate{IPAddresses: []net.IP{address}}
 	}
 	template.Subject.CommonName = "issuer"
-	k.certificate.Store(product.Sign(k.t, authority, nil, template))
+	k.certificate.Store(testcert.Sign(authority, nil, template))
 	server := httptest.NewUnstartedServer(k)
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.Listener = tls.NewListener(server.Listener, &tls.Config{
@@ -117,8 +118,8 @@ func startLoopbackDNS(t *testing.T) string {
 func TestJWTProviders(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}\npublish: {addresses: [127.0.0.1]}", startLoopbackDNS(t)))
-	s, authority := d.addSite(t), product.Issue(t, nil, "authority")
-	s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
+	s, authority := d.addSite(t), testcert.Issue(nil, "authority")
+	s.applyConfigMap("ca", "ca.crt", string(testcert.CertificatePEM(authority)))
 	_, port, _ := net.SplitHostPort(s.HTTPS)
 	issuers := map[string]*keyServer{
 		"named":   newKeyServer(t, "").listenTLS(authority, "id.example.test"),
@@ -128,7 +129,7 @@ func TestJWTProviders(t *testing.T) {
 	}
 	s.startBackend("id", issuers["service"])
 	s.startBackend("own", issuers["behind"])
-	s.apply("own", product.TLSSecret("own", product.Issue(t, authority, "own", "own.example.test"))+`
+	s.apply("own", product.TLSSecret("own", testcert.Issue(authority, "own", "own.example.test"))+`
 ---
 {kind: Ingress, metadata: {name: own}, spec: {ingressClassName: headgate,
     tls: [{hosts: [own.example.test], secretName: own}], rules: [{host: own.example.test,
@@ -192,7 +193,7 @@ func TestJWTProviders(t *testing.T) {
 		// The new certificate is not valid for 127.0.0.1, so the workers must refuse to fetch the new key.
 		replaced.rotate()
 		replaced.certificate.Store(
-			product.Sign(t, authority, nil, &x509.Certificate{DNSNames: []string{"other.test"}, IPAddresses: []net.IP{{127, 0, 0, 2}}}))
+			testcert.Sign(authority, nil, &x509.Certificate{DNSNames: []string{"other.test"}, IPAddresses: []net.IP{{127, 0, 0, 2}}}))
 		s.expectJWTRejected(withJWT("/replaced", replaced.token()), "the key of the token is unknown")
 	}()
 
@@ -225,7 +226,7 @@ func TestWithdrawnJWTKeyIsRejected(t *testing.T) {
 	s.startBackend("id", issuer)
 	forceDaemonFetch := func(done func(stored string) bool) {
 		// Any change of the policy's CA makes the daemon fetch the keys again at once.
-		s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(product.Issue(t, nil, "authority"))))
+		s.applyConfigMap("ca", "ca.crt", string(testcert.CertificatePEM(testcert.Issue(nil, "authority"))))
 		s.eventually(func() error {
 			if stored, err := os.ReadFile(s.Path("state/providers.json")); err != nil || !done(string(stored)) {
 				return errors.Join(errors.New("the daemon has not stored the keys"), err)

@@ -20,6 +20,7 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 type jwtClaims map[string]any
@@ -82,7 +83,7 @@ func TestJWTAlgorithms(t *testing.T) {
 	}
 	der, err := x509.MarshalPKIXPublicKey(rsaKey.Public())
 	product.Must(t, err)
-	rsaPublicPEM := product.PEM("PUBLIC KEY", der)
+	rsaPublicPEM := testcert.PEM("PUBLIC KEY", der)
 	s.applySecret("all", "rsa.pem", string(rsaPublicPEM), "keys.json", keySet(publicKeys...), "shared.hmac", hmacSecret)
 	s.applySecret("one", "keys.json", keySet(jose.JSONWebKey{Key: rsaKey.Public(), Algorithm: "RS256"}))
 	for _, name := range []string{"all", "one"} {

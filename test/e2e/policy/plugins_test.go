@@ -16,6 +16,7 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // This test covers `headgate plugin new` and `headgate plugin test`. It runs the test cases of the example plugins and of
@@ -257,9 +258,9 @@ func (s pluginSite) testRequestHandling() {
 }
 
 func (s pluginSite) testOutgoingCalls() {
-	authority := product.Issue(s.t, nil, "authority")
+	authority := testcert.Issue(nil, "authority")
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
-	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(s.t, authority, "service", "service."+s.namespace+".svc")}}
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{*testcert.Issue(authority, "service", "service."+s.namespace+".svc")}}
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
@@ -267,7 +268,7 @@ func (s pluginSite) testOutgoingCalls() {
 	for _, name := range []string{"service", "misnamed"} {
 		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))
 	}
-	s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
+	s.applyConfigMap("ca", "ca.crt", string(testcert.CertificatePEM(authority)))
 	// The server always returns 418 (I'm a teapot), so 418 means that the call has worked.
 	s.writePlugin("ask",
 		`return { schema = { url = { type = "url" } }, access = function(r, config) r:respond(assert(r:call(config.url)).status) end }`)

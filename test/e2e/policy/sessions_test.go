@@ -9,6 +9,7 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // Every JWT starts with "ey", by which the cases recognize an ID token.
@@ -231,9 +232,9 @@ func testDomainCookieIsHiddenFromOtherNamespaces(s *site, _ *fakeOIDCProvider) {
 // publishProvider serves the provider through an Ingress of the gateway, under a name that does not resolve.
 func (s *site) publishProvider(policies string) string {
 	_, port, _ := net.SplitHostPort(s.HTTPS)
-	authority := product.Issue(s.t, nil, "authority")
-	s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
-	s.apply("id", product.TLSSecret("id", product.Issue(s.t, authority, "id", "id."+s.host))+`
+	authority := testcert.Issue(nil, "authority")
+	s.applyConfigMap("ca", "ca.crt", string(testcert.CertificatePEM(authority)))
+	s.apply("id", product.TLSSecret("id", testcert.Issue(authority, "id", "id."+s.host))+`
 ---
 {kind: Ingress, metadata: {name: id, annotations: {headgate.io/policies: "`+policies+`"}}, spec: {ingressClassName: headgate,
  tls: [{hosts: [id.$HOST], secretName: id}],

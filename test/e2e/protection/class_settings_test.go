@@ -18,6 +18,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // classSettingsManifests holds the ConfigMaps, the policy and the Gateway API objects. PORT stands for the gateway's HTTP port.
@@ -91,7 +92,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	t.Cleanup(refusing.Close)
 	// The two CAs deliberately have the same subject, "clients". nginx cannot tell such CAs apart when it resumes a TLS session, so it is
 	// up to headgate to keep the sessions of the classes apart.
-	staffCA, partnerCA := product.Issue(t, nil, "clients"), product.Issue(t, nil, "clients")
+	staffCA, partnerCA := testcert.Issue(nil, "clients"), testcert.Issue(nil, "clients")
 	documents := []string{
 		strings.ReplaceAll(classSettingsManifests, "PORT", s.httpPort),
 		caSecretManifest("internal-ca", staffCA),
@@ -146,10 +147,10 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	})
 	t.Run("client certificates", func(t *testing.T) {
 		partner := withServerName("b.test")
-		partner.Certificates = []tls.Certificate{*product.Issue(t, partnerCA, "partner", "partner")}
+		partner.Certificates = []tls.Certificate{*testcert.Issue(partnerCA, "partner", "partner")}
 		partner.ClientSessionCache = tls.NewLRUClientSessionCache(1)
 		employee := withServerName("b.test")
-		employee.Certificates = []tls.Certificate{*product.Issue(t, staffCA, "employee", "employee")}
+		employee.Certificates = []tls.Certificate{*testcert.Issue(staffCA, "employee", "employee")}
 		expect(t, classRequest{to: internal, host: "b.test", target: "/x", tlsConfig: employee}, http.StatusOK)
 		expect(t, classRequest{to: external, host: "b.test", target: "/x", tlsConfig: employee}, http.StatusBadRequest)
 		// The partner first gets a TLS session from the class external, and then tries to resume that session in the class internal.
@@ -235,5 +236,5 @@ func expectContains(t *testing.T, text, want string) {
 
 func caSecretManifest(name string, authority *tls.Certificate) string {
 	return fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: %s}, data: {ca.crt: %s}}",
-		name, base64.StdEncoding.EncodeToString(product.CertificatePEM(authority)))
+		name, base64.StdEncoding.EncodeToString(testcert.CertificatePEM(authority)))
 }

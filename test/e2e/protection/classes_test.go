@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 	"headgate/test/kit/seed"
+	"headgate/test/kit/testcert"
 )
 
 // ingressClass is an Ingress class and the IP address that serves it. The class's name is also the response body of its backends and
@@ -47,7 +48,7 @@ ingressClasses:
 %s`, s.httpPort, s.httpsPort, internalFields, externalFields, settings))
 	documents := []string{product.Class("headgate")}
 	for _, class := range ingressClasses {
-		certificate := product.Issue(t, nil, class.name, "a.test", "b.test", "*.test", "alias.test")
+		certificate := testcert.Issue(nil, class.name, "a.test", "b.test", "*.test", "alias.test")
 		respondWithClass := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, class.name) })
 		plain := httptest.NewServer(respondWithClass)
 		secure := httptest.NewUnstartedServer(respondWithClass)
@@ -60,7 +61,7 @@ ingressClasses:
 			product.Service{Name: class.name}.At(plain.Listener.Addr().String()),
 			product.Service{Name: class.name + "-tls"}.At(secure.Listener.Addr().String()),
 			product.TLSSecret(class.name, certificate),
-			product.TLSSecret(class.name+"-default", product.Issue(t, nil, class.name, "default.invalid")))
+			product.TLSSecret(class.name+"-default", testcert.Issue(nil, class.name, "default.invalid")))
 	}
 	s.Write("base.yaml", documents...)
 	return s

@@ -15,6 +15,7 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 // waitTimeout is long, because the machine may be busy.
@@ -130,7 +131,7 @@ type testGateway struct {
 	t           *testing.T
 	dir         string
 	daemon      *exec.Cmd
-	log         product.Log
+	log         testlog.Buffer
 	markerCount int
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"headgate/test/kit/backend"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
@@ -43,7 +44,7 @@ spec: {parentRefs: [{name: edge}], hostnames: [blog.test], rules: [{backendRefs:
 
 func TestRoutesAndAccessControlChangeWithoutAReload(t *testing.T) {
 	g := product.NewGateway(t, "")
-	certificate := product.Issue(t, nil, "shop", "shop.test")
+	certificate := testcert.Issue(nil, "shop", "shop.test")
 	g.Write("base.yaml", product.Class("edge"), product.TLSSecret("tls", certificate),
 		product.Service{Name: "blue"}.At(backend.Start(t, "blue").Address), product.Service{Name: "green"}.At(backend.Start(t, "green").Address))
 	g.Write("site.yaml", site(g, "blue", "127.0.0.1/32"))
@@ -52,7 +53,7 @@ func TestRoutesAndAccessControlChangeWithoutAReload(t *testing.T) {
 
 	client := g.HTTPClient()
 	client.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
-	client.TLS.RootCAs.AppendCertsFromPEM(product.CertificatePEM(certificate))
+	client.TLS.RootCAs.AppendCertsFromPEM(testcert.CertificatePEM(certificate))
 	expect := func(service, allowed, refused string) {
 		t.Helper()
 		client.From = allowed

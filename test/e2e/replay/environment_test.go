@@ -13,6 +13,7 @@ import (
 
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // These addresses were used when the responses of ingress-nginx were recorded. All are local in the tests' network namespace.
@@ -44,11 +45,11 @@ func newEnvironment(t *testing.T) *environment {
 	if out, err := ip.CombinedOutput(); err != nil {
 		t.Fatalf("ip: %v: %s", err, out)
 	}
-	ca := product.Issue(t, nil, "ca")
+	ca := testcert.Issue(nil, "ca")
 	env := &environment{certificates: map[string]*tls.Certificate{
-		"ca": ca, "client": product.Issue(t, ca, "client"), "backend": product.Issue(t, ca, "backend", "backend.example.test"),
-		"wild":     product.Issue(t, nil, "wild", "*.example.test", "*.www.example.test"),
-		"fallback": product.Issue(t, nil, "fallback", "*.example.test"),
+		"ca": ca, "client": testcert.Issue(ca, "client"), "backend": testcert.Issue(ca, "backend", "backend.example.test"),
+		"wild":     testcert.Issue(nil, "wild", "*.example.test", "*.www.example.test"),
+		"fallback": testcert.Issue(nil, "fallback", "*.example.test"),
 	}}
 	backendTLS := &tls.Config{Certificates: []tls.Certificate{*env.certificates["backend"]}}
 	// The first two listeners stand in for all pods, and the other two for the external server.

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
@@ -138,9 +139,9 @@ func (env *environment) insertCertificates(object string) string {
 	return filePlaceholder.ReplaceAllStringFunc(object, func(reference string) string {
 		match := filePlaceholder.FindStringSubmatch(reference)
 		name, extension := match[1], match[2]
-		content := product.CertificatePEM(env.certificates[name])
+		content := testcert.CertificatePEM(env.certificates[name])
 		if extension == "key" {
-			content = product.KeyPEM(env.certificates[name])
+			content = testcert.KeyPEM(env.certificates[name])
 		}
 		return `"` + base64.StdEncoding.EncodeToString(content) + `"`
 	})

@@ -12,6 +12,7 @@ import (
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/slowlink"
+	"headgate/test/kit/testcert"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
@@ -96,7 +97,7 @@ func TestApplications(t *testing.T) {
 	slowlink.Link{RoundTrip: 100 * time.Millisecond, BitsPerSecond: 50e6}.Start(t)
 	g := product.NewGateway(t, `listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 4, bodySpace: 4MiB}`)
-	certificate := product.Issue(t, nil, "edge", "*.route.test")
+	certificate := testcert.Issue(nil, "edge", "*.route.test")
 	g.Write("edge.yaml", product.Class("edge"), product.RouteGateway(), product.TLSSecret("tls, namespace: edge", certificate))
 
 	// All objects exist from the start, so no scenario causes a reload.

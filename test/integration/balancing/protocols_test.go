@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // The proxy ejects a hung pod from load balancing only if another pod of the Service responds to the same probe. So an ejection proves
@@ -25,7 +26,7 @@ func TestHungPodsOfOtherProtocols(t *testing.T) {
 			t.Run(protocol, func(t *testing.T) {
 				hung := listen(t) // the kernel accepts its connections, and nobody reads them
 				healthy := listen(t)
-				go serveProtocol(healthy, protocol, product.Issue(t, nil, "pod", "pod.test"))
+				go serveProtocol(healthy, protocol, testcert.Issue(nil, "pod", "pod.test"))
 				s := g.newSite(t, fmt.Sprint("protocol-", i))
 				s.ingressAnnotations = "nginx.ingress.kubernetes.io/backend-protocol: " + protocol
 				s.routeToPods("", &pod{address: hung.Addr().String()}, &pod{address: healthy.Addr().String()})

@@ -21,6 +21,7 @@ import (
 	"headgate/group/gossip"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
@@ -28,7 +29,7 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) 
 func secretManifest(name string, c *tls.Certificate) string {
 	return fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: %s, namespace: shop}, type: kubernetes.io/tls, stringData: "+
 		"{tls.crt: %q, tls.key: %q, ca.crt: %[2]q}}",
-		name, product.CertificatePEM(c), product.KeyPEM(c))
+		name, testcert.CertificatePEM(c), testcert.KeyPEM(c))
 }
 
 const ingressManifest = `
@@ -71,7 +72,7 @@ func encodingsOf(secret []byte) []string {
 
 func TestSupportBundleContainsNoSecrets(t *testing.T) {
 	selfSigned := func(name string) *tls.Certificate {
-		return product.Sign(t, nil, nil, &x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, IsCA: true})
+		return testcert.Sign(nil, nil, &x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, IsCA: true})
 	}
 	server := selfSigned("shop.test")
 	client := selfSigned("client") // the gateway presents this certificate to its backends ("peers")
@@ -97,8 +98,8 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 	product.Must(t, err)
 	files := createSupportBundle(t, g)
 	for description, secret := range map[string][]byte{
-		"key of a TLS Secret": product.KeyPEM(server), "key of a TLS Secret, DER": product.KeyDER(server),
-		"key for peers": product.KeyPEM(client), "key for peers, DER": product.KeyDER(client),
+		"key of a TLS Secret": testcert.KeyPEM(server), "key of a TLS Secret, DER": testcert.KeyDER(server),
+		"key for peers": testcert.KeyPEM(client), "key for peers, DER": testcert.KeyDER(client),
 		"default key": defaultKey, "gossip secret": []byte(gossipSecret.Reveal()), "token in a query": []byte(token),
 		"password of a client":  []byte(password),
 		"argument of a program": []byte("notify-password-xyz"), "comment": []byte("hunter2-in-a-comment"),

@@ -19,6 +19,7 @@ import (
 	"headgate/sync/source/kubewatch"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // rotatingServer is a TLS reverse proxy for the API server. It lets a test change the server certificate without restarting the cluster.
@@ -45,14 +46,14 @@ func newRotatingServer(t *testing.T, cluster *apiserver.Cluster) *rotatingServer
 
 func (s *rotatingServer) useCA(t *testing.T, ca *tls.Certificate) {
 	t.Helper()
-	s.certificate.Store(product.Issue(t, ca, "apiserver", kubewatch.ServerName))
+	s.certificate.Store(testcert.Issue(ca, "apiserver", kubewatch.ServerName))
 	s.CloseClientConnections()
 }
 
 func (s *rotatingServer) writeKubeconfig(t *testing.T, ca *tls.Certificate) string {
 	t.Helper()
 	dir := t.TempDir()
-	product.Must(t, os.WriteFile(dir+"/ca.crt", product.CertificatePEM(ca), 0o600))
+	product.Must(t, os.WriteFile(dir+"/ca.crt", testcert.CertificatePEM(ca), 0o600))
 	product.Must(t, os.WriteFile(dir+"/kubeconfig", fmt.Appendf(nil, `current-context: c
 contexts: [{name: c, context: {cluster: c}}]
 clusters: [{name: c, cluster: {server: %q, certificate-authority: ca.crt, tls-server-name: %s}}]`, s.URL, kubewatch.ServerName), 0o600))
@@ -64,10 +65,10 @@ clusters: [{name: c, cluster: {server: %q, certificate-authority: ca.crt, tls-se
 func TestCARotation(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	oldCA, newCA, otherCA := product.Issue(t, nil, "old"), product.Issue(t, nil, "new"), product.Issue(t, nil, "other")
+	oldCA, newCA, otherCA := testcert.Issue(nil, "old"), testcert.Issue(nil, "new"), testcert.Issue(nil, "other")
 	publishCABundle := func(authorities ...*tls.Certificate) {
 		cluster.Apply(t, fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: kube-root-ca.crt, namespace: headgate-system}\n"+
-			"data: {ca.crt: %q}", product.CertificatePEM(authorities...)))
+			"data: {ca.crt: %q}", testcert.CertificatePEM(authorities...)))
 	}
 	awaitHealth := func(source *kubewatch.Source, description string, condition func(kubewatch.Health) bool) {
 		t.Helper()

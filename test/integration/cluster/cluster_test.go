@@ -21,6 +21,7 @@ import (
 	"headgate/sync/status/kubestatus"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 func TestMain(m *testing.M) {
@@ -28,7 +29,7 @@ func TestMain(m *testing.M) {
 	apiserver.Main(m, product.Headgate)
 }
 
-func newTestLogger(t *testing.T, logs *product.Log) *slog.Logger {
+func newTestLogger(t *testing.T, logs *testlog.Buffer) *slog.Logger {
 	t.Helper()
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -58,9 +59,9 @@ func runInBackground(t *testing.T, run func(context.Context) error) (stop func()
 	return stop
 }
 
-func startSource(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *product.Log) {
+func startSource(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *testlog.Buffer) {
 	t.Helper()
-	logs := &product.Log{}
+	logs := &testlog.Buffer{}
 	config.Logger = newTestLogger(t, logs)
 	source, err := kubewatch.New(config)
 	product.Must(t, err)
@@ -156,7 +157,7 @@ func copyKubeconfig(t *testing.T, from string) string {
 type edgeHost struct {
 	source     *kubewatch.Source
 	writer     *kubestatus.Writer
-	log        *product.Log
+	log        *testlog.Buffer
 	stopWriter func()
 
 	mu        sync.Mutex

@@ -22,6 +22,7 @@ import (
 	"headgate/sync/source/rbac"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 // companionFixture is a cluster that was prepared with `headgate bootstrap --endpoints-only --companions`.
@@ -56,7 +57,7 @@ func (f companionFixture) startHost(t *testing.T, name string) *companionHost {
 
 	h := &companionHost{changed: make(chan struct{}), Reconciler: companion.New(companion.Config{
 		Client: func() kubernetes.Interface { return f.edgeClient }, Lease: defaultRoleOptions().CompanionLease(), Identity: name,
-		Changed: func() {}, Logger: newTestLogger(t, &product.Log{}),
+		Changed: func() {}, Logger: newTestLogger(t, &testlog.Buffer{}),
 		HeadStart: time.Millisecond,
 		Linger:    50 * time.Millisecond,
 	})}

@@ -26,6 +26,7 @@ import (
 	"headgate/sync/status/programmed"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 // gatewayFixture is the environment of the Gateway API tests: a cluster, and the state that survives restarts of an edge host.
@@ -43,13 +44,13 @@ type gatewayFixture struct {
 // gatewayHost is a stand-in for the daemon. It watches the cluster, builds the routing model and writes statuses, but runs no nginx.
 type gatewayHost struct {
 	*kubewatch.Source
-	log  *product.Log
+	log  *testlog.Buffer
 	stop func()
 }
 
 func (g *gatewayFixture) startHost(t *testing.T, extraFeatures ...snapshot.Feature) gatewayHost {
 	t.Helper()
-	log := &product.Log{}
+	log := &testlog.Buffer{}
 	logger := newTestLogger(t, log)
 	var writer *kubestatus.Writer // declared first, because the source and the writer refer to each other
 	source, err := kubewatch.New(kubewatch.Config{

@@ -11,11 +11,12 @@ import (
 	"headgate/sync/source/lossguard"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
-func startLossGuard(t *testing.T, source *kubewatch.Source) (*lossguard.Guard, *product.Log) {
+func startLossGuard(t *testing.T, source *kubewatch.Source) (*lossguard.Guard, *testlog.Buffer) {
 	t.Helper()
-	logs := &product.Log{}
+	logs := &testlog.Buffer{}
 	guard := lossguard.New(lossguard.Config{
 		Source: source, Health: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(source.Health()) }, Relist: source.Relist,
 		Logger: newTestLogger(t, logs),

@@ -11,6 +11,7 @@ import (
 
 	"headgate/gateway/plan"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // badInput is a broken or unusual manifest file, with the expected behavior of the daemon. The same folder always contains good.yaml,
@@ -433,8 +434,8 @@ func TestLargeObjects(t *testing.T) {
 	})
 	t.Run("a Secret of 1 MiB", func(t *testing.T) {
 		g.t = t
-		big := product.Issue(t, nil, "big.test", "big.test")
-		chain, key := product.CertificatePEM(big), product.KeyPEM(big)
+		big := testcert.Issue(nil, "big.test", "big.test")
+		chain, key := testcert.CertificatePEM(big), testcert.KeyPEM(big)
 		var longChain []byte // the same certificate, repeated until it fills 1 MiB
 		for len(longChain) < 1<<20 {
 			longChain = append(longChain, chain...)

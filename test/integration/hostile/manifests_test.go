@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 type ingressPath struct {
@@ -118,5 +119,5 @@ func serviceWithAnnotations(name string, annotations []string, addresses ...stri
 
 func tlsSecret(t *testing.T, name string, hosts ...string) string {
 	commonName := hosts[0]
-	return product.TLSSecret(name, product.Issue(t, nil, commonName, hosts...))
+	return product.TLSSecret(name, testcert.Issue(nil, commonName, hosts...))
 }

@@ -25,6 +25,7 @@ import (
 	"headgate/migrate/framework"
 	"headgate/sync/source/manifests"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // podAddress is the backends' IP address in tests with a real API server, which rejects loopback endpoints.
@@ -157,7 +158,7 @@ func startEcho(t *testing.T, address string, key snapshot.Key) netip.AddrPort {
 	name := key.Name + "." + key.Namespace + ".svc"
 	config := &tls.Config{
 		Certificates: []tls.Certificate{
-			*product.Issue(t, authority(t, "backends"), "backend-"+key.Name, key.Name, name, name+".cluster.local", "*.backend.test"),
+			*testcert.Issue(authority(t, "backends"), "backend-"+key.Name, key.Name, name, name+".cluster.local", "*.backend.test"),
 		},
 		ClientAuth: tls.RequestClientCert, NextProtos: []string{"h2", "http/1.1"},
 	}

@@ -14,6 +14,7 @@ import (
 
 	"headgate/migrate/framework"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // authorities maps the name of each test CA to its *tls.Certificate.
@@ -21,7 +22,7 @@ var authorities sync.Map
 
 // authority returns the test CA with this name, and creates it on first use. The private keys of some CAs also sign JWTs.
 func authority(t *testing.T, name string) *tls.Certificate {
-	c, _ := authorities.LoadOrStore(name, product.Issue(t, nil, name))
+	c, _ := authorities.LoadOrStore(name, testcert.Issue(nil, name))
 	return c.(*tls.Certificate)
 }
 
@@ -39,11 +40,11 @@ func certificateManifests(t *testing.T, lines string) (manifests string) {
 		metadata["name"] = name
 		secret := framework.Map{"apiVersion": "v1", "kind": "Secret", "metadata": metadata}
 		if len(fields) > 1 {
-			certificate := product.Issue(t, authority(t, "servers"), name, fields[1:]...)
+			certificate := testcert.Issue(authority(t, "servers"), name, fields[1:]...)
 			secret["type"] = "kubernetes.io/tls"
-			secret["data"] = framework.Map{"tls.crt": product.CertificatePEM(certificate), "tls.key": product.KeyPEM(certificate)}
+			secret["data"] = framework.Map{"tls.crt": testcert.CertificatePEM(certificate), "tls.key": testcert.KeyPEM(certificate)}
 		} else {
-			caPEM := product.CertificatePEM(authority(t, name))
+			caPEM := testcert.CertificatePEM(authority(t, name))
 			secret["data"] = framework.Map{"ca.crt": caPEM}
 			manifests += yamlDocument(t, framework.Map{
 				"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": framework.Map{"ca.crt": string(caPEM)},

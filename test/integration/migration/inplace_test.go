@@ -18,6 +18,7 @@ import (
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // TestTheMoveInPlace migrates the Helm charts in testdata/charts from Traefik to headgate under load. "In place" means that headgate
@@ -45,7 +46,7 @@ type inPlaceMigration struct {
 func prepareInPlaceMigration(t *testing.T) *inPlaceMigration {
 	addLoopbackAddresses(t, oldAddress, newAddress)
 	m := &inPlaceMigration{operator: &operator{t: t, cluster: apiserver.Start(t), edge: product.NewGateway(t, "")}, pods: map[string]string{}}
-	m.certificate = product.Issue(t, product.Issue(t, nil, "authority"), "wildcard", "*.example.test")
+	m.certificate = testcert.Issue(testcert.Issue(nil, "authority"), "wildcard", "*.example.test")
 	installTraefikCRDs(t, m.cluster)
 	m.cluster.InstallGatewayAPI(t, apiserver.Standard)
 	crd, err := exec.Command(product.Binary(), "crd").Output()

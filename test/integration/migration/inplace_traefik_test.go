@@ -15,6 +15,8 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
+	"headgate/test/kit/testlog"
 )
 
 // This test migrates Helm charts from Traefik to headgate under load, like TestTheMoveInPlace, but with the real Traefik and Helm.
@@ -49,7 +51,7 @@ func (m *inPlaceMigration) startRealTraefik(visits []visit) {
 	for _, arg := range deployment.Spec.Template.Spec.Containers[0].Args {
 		args = append(args, strings.Replace(arg, ".address=:", ".address="+oldAddress+":", 1))
 	}
-	log := &product.Log{}
+	log := &testlog.Buffer{}
 	cmd := exec.Command("traefik", args...)
 	cmd.Env = []string{"KUBECONFIG=" + m.cluster.KubeconfigPath}
 	cmd.Stdout = log
@@ -93,7 +95,7 @@ func TestLaterEditsBesideTheRealTraefik(t *testing.T) {
 
 	// The default TLSOption requires client certificates. The Ingress www opts out by naming the TLSOption "open".
 	options := fmt.Sprintf("---\n{apiVersion: v1, kind: Secret, metadata: {name: ca, namespace: shop}, stringData: {ca.crt: %q}}\n",
-		product.CertificatePEM(product.Issue(t, nil, "clients"))) +
+		testcert.CertificatePEM(testcert.Issue(nil, "clients"))) +
 		traefikObject("TLSOption", "default", "clientAuth: {secretNames: [ca], clientAuthType: RequireAndVerifyClientCert}") +
 		traefikObject("TLSOption", "open", "minVersion: VersionTLS12")
 	optsOut := strings.Replace(traefikIngress("www", "www"), "annotations: {",

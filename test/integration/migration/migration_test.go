@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 const (
@@ -126,7 +127,7 @@ func (o *operator) runCLI(wantExitCode int, args ...string) string {
 	case "compare":
 		cmd.Args = append(cmd.Args, "--rate", "2000", "--timeout", product.WaitTimeout.String())
 	}
-	var errOut product.Log
+	var errOut testlog.Buffer
 	cmd.Dir, cmd.Stderr = o.edge.Dir, &errOut
 	out, err := cmd.Output()
 	if cmd.ProcessState.ExitCode() != wantExitCode {

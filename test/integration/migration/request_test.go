@@ -15,6 +15,7 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // request is one line of the "requests" section of a conversion test case. Single quotes keep spaces within a word.
@@ -148,7 +149,7 @@ func (r request) tlsConfig(t *testing.T) *tls.Config {
 		config.ServerName = cmp.Or(name, "127.0.0.1") // Go sends no SNI for an IP address
 	}
 	if name := r.options["client"]; name != "" {
-		clientCertificate := product.Issue(t, authority(t, name), "client", "client.test")
+		clientCertificate := testcert.Issue(authority(t, name), "client", "client.test")
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return clientCertificate, nil }
 	}
 	return config

@@ -16,6 +16,8 @@ import (
 	"testing"
 
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
+	"headgate/test/kit/testlog"
 )
 
 // kind describes one kind of Ingress in the cluster that the tests migrate, such as a plain one or one with a redirect. It includes
@@ -100,8 +102,8 @@ type site struct {
 }
 
 func startSite(t *testing.T, c class) site {
-	selfSignedCA := product.Issue(t, nil, "authority")
-	s := site{class: c, certificate: product.Issue(t, selfSignedCA, "wildcard", "*.example.test")}
+	selfSignedCA := testcert.Issue(nil, "authority")
+	s := site{class: c, certificate: testcert.Issue(selfSignedCA, "wildcard", "*.example.test")}
 	s.manifests = product.TLSSecret(c.prefix+"wildcard, namespace: shop", s.certificate)
 	for n, k := range kinds {
 		pod := startPod(t, fmt.Sprintf("10.244.%d.%d:8080", c.podNetwork, n+1), c.prefix+k.name)
@@ -155,9 +157,9 @@ type oldGateway struct {
 func startOldGateway(t *testing.T, s site) oldGateway {
 	dir := product.PublicDir(t)
 	for name, c := range map[string]*tls.Certificate{
-		"wildcard": s.certificate, "fake": product.Issue(t, nil, "Fake Certificate", "ingress.local"),
+		"wildcard": s.certificate, "fake": testcert.Issue(nil, "Fake Certificate", "ingress.local"),
 	} {
-		product.Replace(t, filepath.Join(dir, name+".pem"), string(product.CertificatePEM(c))+string(product.KeyPEM(c)))
+		product.Replace(t, filepath.Join(dir, name+".pem"), string(testcert.CertificatePEM(c))+string(testcert.KeyPEM(c)))
 	}
 	product.Replace(t, filepath.Join(dir, "nginx.conf"), `
 daemon off; pid nginx.pid; events {}
@@ -174,7 +176,7 @@ http {
 `+s.servers+"}\n")
 	// Always use Debian's nginx here, even if the proxy under test is OpenResty, which would need the path of its Lua libraries.
 	cmd := exec.Command("/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf", "-e", "stderr")
-	log := &product.Log{}
+	log := &testlog.Buffer{}
 	cmd.Stdout, cmd.Stderr = log, log
 	product.Must(t, cmd.Start())
 	stop := sync.OnceFunc(func() {

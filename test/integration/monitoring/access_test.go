@@ -13,6 +13,7 @@ import (
 	"headgate/internal/textfile"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // noResponse is the status of a request whose connection or TLS handshake failed.
@@ -66,8 +67,8 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 			dashboard, sha256.Sum256([]byte(configuredToken)))
 		h.configure(remote, noOtherMetricsFields, dashboardSection)
 	}
-	authority := product.Issue(t, nil, "clients")
-	clientCAFile := h.writeFile(t, "clients.crt", textfile.BOM+string(product.CertificatePEM(authority)))
+	authority := testcert.Issue(nil, "clients")
+	clientCAFile := h.writeFile(t, "clients.crt", textfile.BOM+string(testcert.CertificatePEM(authority)))
 	configure("allow: [127.0.0.0/8], clientCAFile: " + clientCAFile)
 	h.Start()
 	h.Settle(t)
@@ -90,19 +91,19 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	h.runCLI(t, exitOK, "token", "revoke", "prometheus")
 	get(t, 401, withoutCert, url, token)
 
-	withCert := h.newScraper(t, generatedCertName, product.Issue(t, authority, "prometheus", "prometheus.test"))
+	withCert := h.newScraper(t, generatedCertName, testcert.Issue(authority, "prometheus", "prometheus.test"))
 	get(t, 200, withCert, url, "")
 	// These certificates have another issuer of the same name, are expired, or are only valid for servers.
 	for _, refused := range []*tls.Certificate{
-		product.Issue(t, product.Issue(t, nil, "clients"), "prometheus", "prometheus.test"),
-		product.Sign(t, authority, nil, &x509.Certificate{NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: time.Now().Add(-time.Hour)}),
-		product.Sign(t, authority, nil, &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}),
+		testcert.Issue(testcert.Issue(nil, "clients"), "prometheus", "prometheus.test"),
+		testcert.Sign(authority, nil, &x509.Certificate{NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: time.Now().Add(-time.Hour)}),
+		testcert.Sign(authority, nil, &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}),
 	} {
 		get(t, 401, h.newScraper(t, generatedCertName, refused), url, "")
 	}
 	// promtool must accept the generated configuration. It requires the client certificate's files to exist.
-	h.writeFile(t, "headgate-metrics.crt", string(product.CertificatePEM(authority)))
-	h.writeFile(t, "headgate-metrics.key", string(product.KeyPEM(authority)))
+	h.writeFile(t, "headgate-metrics.crt", string(testcert.CertificatePEM(authority)))
+	h.writeFile(t, "headgate-metrics.key", string(testcert.KeyPEM(authority)))
 	scrapeConfig := h.runCLI(t, exitOK, "scrape-config", "--format", "prometheus", "--client-certificate")
 	promtool(t, "check", "config", h.writeFile(t, "prometheus.yml", "scrape_configs:\n"+scrapeConfig))
 	// A broken CA file rejects client certificates, but tokens keep working.
@@ -112,12 +113,12 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	assertContains(t, h.runCLI(t, exitFailure, "scrape-config"), "metrics.remote.clientCAFile", "has no certificate")
 
 	// The administrator configures a server certificate. After its renewal, only a client that trusts the issuer can still connect.
-	issuer := product.Issue(t, nil, "servers")
+	issuer := testcert.Issue(nil, "servers")
 	renew := func() string {
-		c := product.Issue(t, issuer, "edge", "edge.test")
+		c := testcert.Issue(issuer, "edge", "edge.test")
 		return fmt.Sprintf("certificateFile: %s, keyFile: %s",
-			h.writeFile(t, "own.crt", textfile.BOM+string(product.CertificatePEM(c))),
-			h.writeFile(t, "own.key", textfile.BOM+string(product.KeyPEM(c))))
+			h.writeFile(t, "own.crt", textfile.BOM+string(testcert.CertificatePEM(c))),
+			h.writeFile(t, "own.key", textfile.BOM+string(testcert.KeyPEM(c))))
 	}
 	configure("allow: [127.0.0.0/8], " + renew())
 	h.runCLI(t, exitOK, "reload")
@@ -125,7 +126,7 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	assertContains(t, h.Output("check"), "Prometheus scrapes "+h.remoteAddress)
 	trustsCertificate := h.newScraper(t, "edge.test", nil)
 	trustsIssuer := h.newScraper(t, "edge.test", nil,
-		"--ca-file", h.writeFile(t, "servers.crt", textfile.BOM+string(product.CertificatePEM(issuer))))
+		"--ca-file", h.writeFile(t, "servers.crt", textfile.BOM+string(testcert.CertificatePEM(issuer))))
 	renew()
 	get(t, noResponse, trustsCertificate, url, configuredToken)
 	get(t, 200, trustsIssuer, url, configuredToken)

@@ -17,6 +17,7 @@ import (
 	"headgate/api/nginxmetrics"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 	"headgate/test/kit/viplab"
 )
 
@@ -104,7 +105,7 @@ func startBusyHost(t *testing.T) (*host, *viplab.Host) {
 	const vipSettings = "vip: {interface: eth0, groups: [{name: web, addresses: [192.0.2.100, \"2001:db8::100\"]}]}\n"
 	h.configure("allow: [127.0.0.0/8]", "", vipSettings)
 	h.Write("team.yaml", product.Class("edge"), product.Service{Name: "web", Namespace: "team"}.At(backend.Listener.Addr().String()),
-		product.TLSSecret("tls, namespace: team", product.Issue(t, nil, "shop", "shop.test")),
+		product.TLSSecret("tls, namespace: team", testcert.Issue(nil, "shop", "shop.test")),
 		ingress("shop", `nginx.ingress.kubernetes.io/ssl-redirect: "false"`, "tls: [{hosts: [shop.test], secretName: tls}],", "web"),
 		ingress("vault", `nginx.ingress.kubernetes.io/ssl-passthrough: "true"`, "", "web"),
 		ingress("broken", "", "", "missing"))

@@ -13,15 +13,16 @@ import (
 
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // edgeWithSystemTrust prepares a gateway with a route whose BackendTLSPolicy trusts the system's CAs. The pod's certificate comes from
 // a private CA, which is written to caFile. The gateway is not started yet.
 func edgeWithSystemTrust(t *testing.T) (e edge, caFile string) {
 	t.Helper()
-	ca := product.Issue(t, nil, "company")
+	ca := testcert.Issue(nil, "company")
 	pod := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	pod.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(t, ca, "pod", "pod.test")}}
+	pod.TLS = &tls.Config{Certificates: []tls.Certificate{*testcert.Issue(ca, "pod", "pod.test")}}
 	pod.StartTLS()
 	t.Cleanup(pod.Close)
 
@@ -35,7 +36,7 @@ func edgeWithSystemTrust(t *testing.T) (e edge, caFile string) {
 		`{apiVersion: gateway.networking.k8s.io/v1, kind: BackendTLSPolicy, metadata: {name: app, namespace: app},
  spec: {targetRefs: [{group: "", kind: Service, name: app}], validation: {hostname: pod.test, wellKnownCACertificates: System}}}`)
 	caFile = e.Path("ca.pem")
-	product.Must(t, os.WriteFile(caFile, product.CertificatePEM(ca), 0o644))
+	product.Must(t, os.WriteFile(caFile, testcert.CertificatePEM(ca), 0o644))
 	return e, caFile
 }
 
@@ -74,7 +75,7 @@ func TestTheProxyTrustsTheAuthoritiesOfTheDaemon(t *testing.T) {
 func TestOnlyAChangeOfLoadedAuthoritiesReplacesNginx(t *testing.T) {
 	t.Parallel()
 	e, caFile := edgeWithSystemTrust(t)
-	company, other := product.Read(t, caFile), string(product.CertificatePEM(product.Issue(t, nil, "other")))
+	company, other := product.Read(t, caFile), string(testcert.CertificatePEM(testcert.Issue(nil, "other")))
 	e.Env = append(e.Env, "SSL_CERT_FILE="+caFile)
 	e.Start()
 	e.Settle(t)

@@ -22,6 +22,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
@@ -121,7 +122,7 @@ func (e edge) awaitUpstreamStat(t *testing.T, application, field string, want in
 func (e edge) httpRoute(t *testing.T, name, ruleFields string) string {
 	t.Helper()
 	_, port, _ := net.SplitHostPort(e.HTTPS)
-	selfSigned := product.Issue(t, nil, name, name+".test")
+	selfSigned := testcert.Issue(nil, name, name+".test")
 	secret := product.TLSSecret("tls, namespace: "+name, selfSigned)
 	return secret + strings.NewReplacer("$NAME", name, "$PORT", port, "$RULE_FIELDS", ruleFields).Replace(`---
 apiVersion: gateway.networking.k8s.io/v1

@@ -18,6 +18,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/backend"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // updatableGateway runs with private copies of the nginx binary, a shared library and a Lua library. Tests replace these files to
@@ -214,7 +215,7 @@ func TestOnlyACertificateThatWorksCanBlockAnUpdate(t *testing.T) {
 	u.SkipErrorLogCheck = true // OpenSSL complains about the key after the forced switch
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
-	certificate := product.Sign(t, nil, key, &x509.Certificate{DNSNames: []string{"unserved.test", "web.test"}})
+	certificate := testcert.Sign(nil, key, &x509.Certificate{DNSNames: []string{"unserved.test", "web.test"}})
 	u.Write("tls.yaml", u.httpRoute(t, "ecdsa", ""), product.TLSSecret("rsa", certificate),
 		`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: secure}, spec: {ingressClassName: headgate,
  tls: [{hosts: [web.test], secretName: rsa}],

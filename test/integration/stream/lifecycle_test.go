@@ -14,6 +14,7 @@ import (
 
 	"headgate/sync/stream/relay"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // portsConfigMap returns a ConfigMap in the format of ingress-nginx's tcp-services and udp-services. It forwards the port of address
@@ -27,7 +28,7 @@ func portsConfigMap(name, address, target string) string {
 func (g *gateway) terminatingTLSRoute() string {
 	pod := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "decrypted") }))
 	g.t.Cleanup(pod.Close)
-	return service("plain", pod.Listener.Addr(), "") + product.TLSSecret("ends", product.Issue(g.t, nil, "ends", "ends.test")) + fmt.Sprintf(`
+	return service("plain", pod.Listener.Addr(), "") + product.TLSSecret("ends", testcert.Issue(nil, "ends", "ends.test")) + fmt.Sprintf(`
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}
 ---

@@ -22,6 +22,7 @@ import (
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 // These constants are only the last octets of the lab's addresses. The test process has two addresses.
@@ -93,7 +94,7 @@ type Host struct {
 	*product.Gateway
 	*labhost.Host
 	Address netip.Addr
-	VIPLog  *product.Log // the log of the process that manages the VIP; nil if there is only one host
+	VIPLog  *testlog.Buffer // the log of the process that manages the VIP; nil if there is only one host
 
 	t       testing.TB
 	stopVIP func()

@@ -19,6 +19,7 @@ import (
 
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // StartTimeout is how long a part of the cluster may take to start on a busy machine.
@@ -67,8 +68,8 @@ type Cluster struct {
 // New prepares a cluster whose machines are off.
 func New(t testing.TB, config Config) *Cluster {
 	c := &Cluster{t: t, config: config, dir: product.PublicDir(t), Token: rand.Text()}
-	c.ca = product.Issue(t, nil, "kubernetes")
-	c.nextCA = product.Issue(t, nil, "kubernetes-next")
+	c.ca = testcert.Issue(nil, "kubernetes")
+	c.nextCA = testcert.Issue(nil, "kubernetes-next")
 	c.etcdMachine = NewMachine(t, "store", etcdOctet, c.bootEtcdMachine)
 	if config.Nodes > 0 {
 		c.assembleImage()
@@ -82,11 +83,11 @@ func New(t testing.TB, config Config) *Cluster {
 		// both. Clip keeps append from writing into the caller's array.
 		c.config.Endpoints = append(slices.Clip(c.config.Endpoints), c.Servers[i].Address)
 	}
-	signer := product.Issue(t, nil, "service accounts") // its key signs the tokens of service accounts
-	writeFile(t, c.path("accounts.key"), product.KeyPEM(signer))
-	writeFile(t, c.path("accounts.crt"), product.CertificatePEM(signer))
+	signer := testcert.Issue(nil, "service accounts") // its key signs the tokens of service accounts
+	writeFile(t, c.path("accounts.key"), testcert.KeyPEM(signer))
+	writeFile(t, c.path("accounts.crt"), testcert.CertificatePEM(signer))
 	writeFile(t, c.path("tokens.csv"), []byte(c.Token+",admin,admin,system:masters\n"))
-	writeFile(t, c.path("root-ca.crt"), product.CertificatePEM(c.ca))
+	writeFile(t, c.path("root-ca.crt"), testcert.CertificatePEM(c.ca))
 	writeFile(t, c.path("kubeconfig"), []byte(c.kubeconfigWith(c.ca, c.nextCA)))
 	c.issueServerCertificate()
 	return c
@@ -124,7 +125,7 @@ contexts:
   - name: kubelab
     context: {cluster: kubelab, user: admin}
 current-context: kubelab
-`, c.config.Endpoints[0], base64.StdEncoding.EncodeToString(product.CertificatePEM(authorities...)), c.Token)
+`, c.config.Endpoints[0], base64.StdEncoding.EncodeToString(testcert.CertificatePEM(authorities...)), c.Token)
 }
 
 func (c *Cluster) issueServerCertificate() {
@@ -132,8 +133,8 @@ func (c *Cluster) issueServerCertificate() {
 	for _, address := range c.config.Endpoints {
 		template.IPAddresses = append(template.IPAddresses, net.ParseIP(address))
 	}
-	certificate := product.Sign(c.t, c.ca, nil, template)
-	writeFile(c.t, c.path("server.pem"), append(product.CertificatePEM(certificate), product.KeyPEM(certificate)...))
+	certificate := testcert.Sign(c.ca, nil, template)
+	writeFile(c.t, c.path("server.pem"), append(testcert.CertificatePEM(certificate), testcert.KeyPEM(certificate)...))
 }
 
 func (c *Cluster) machines() []*Machine {
@@ -214,7 +215,7 @@ func (c *Cluster) RestartServers(t testing.TB) {
 
 // PublishNextCA begins a rotation: the controllers add a second CA to kube-root-ca.crt in all namespaces.
 func (c *Cluster) PublishNextCA() {
-	writeFile(c.t, c.path("root-ca.crt"), product.CertificatePEM(c.ca, c.nextCA))
+	writeFile(c.t, c.path("root-ca.crt"), testcert.CertificatePEM(c.ca, c.nextCA))
 	c.etcdMachine.Stop("controllers", syscall.SIGKILL)
 	c.startControllers()
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/letsencrypt/pebble/v2/wfe"
 
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 var silent = log.New(io.Discard, "", 0) //nolint:forbidigo,gochecknoglobals // pebble requires a *log.Logger
@@ -100,15 +101,15 @@ func (c *CA) Serve(t testing.TB, l net.Listener) (directory string, rootPEM []by
 	t.Helper()
 	host, _, err := net.SplitHostPort(l.Addr().String())
 	product.Must(t, err)
-	root := product.Issue(t, nil, "root of the CA's server")
-	serverCertificate := product.Sign(t, root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(host)}})
+	root := testcert.Issue(nil, "root of the CA's server")
+	serverCertificate := testcert.Sign(root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(host)}})
 	server := &httptest.Server{
 		Listener: l, TLS: &tls.Config{Certificates: []tls.Certificate{*serverCertificate}},
 		Config: &http.Server{ErrorLog: silent, Handler: c.Handler, ReadHeaderTimeout: time.Minute},
 	}
 	server.StartTLS()
 	t.Cleanup(server.CloseClientConnections)
-	return server.URL + wfe.DirectoryPath, product.CertificatePEM(root)
+	return server.URL + wfe.DirectoryPath, testcert.CertificatePEM(root)
 }
 
 // ServeNames starts a DNS server on nameServer that resolves every name to defaultIPv4. A test can add records through the result.

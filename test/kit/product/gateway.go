@@ -12,6 +12,7 @@ import (
 
 	"headgate/api/admin"
 	"headgate/test/kit/httpclient"
+	"headgate/test/kit/testlog"
 )
 
 // Gateway is a headgate daemon under test, together with the nginx (proxy) that it manages. It listens on its own ports, and reads
@@ -31,8 +32,8 @@ type Gateway struct {
 	// SkipErrorLogCheck skips the final check of nginx's error log. Set it if the test kills workers, because nginx logs an alert for each.
 	SkipErrorLogCheck bool
 
-	Cmd *exec.Cmd // the daemon; nil while none runs
-	Log *Log      // the daemon's output, across restarts
+	Cmd *exec.Cmd       // the daemon; nil while none runs
+	Log *testlog.Buffer // the daemon's output, across restarts
 
 	tb testing.TB
 }
@@ -44,7 +45,7 @@ func NewGateway(tb testing.TB, settings string) *Gateway {
 	DependOnSources(tb)
 	g := &Gateway{
 		Dir: PublicDir(tb), HTTP: FreeAddress(tb), HTTPS: FreeAddress(tb), Metrics: FreeAddress(tb),
-		Binary: Binary(), Env: Environment(), Log: &Log{}, tb: tb,
+		Binary: Binary(), Env: Environment(), Log: &testlog.Buffer{}, tb: tb,
 	}
 	g.Manifests = g.Path("manifests")
 	g.RuntimeDir = g.Path("run")

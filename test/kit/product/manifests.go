@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net"
 	"strings"
+
+	"headgate/test/kit/testcert"
 )
 
 // Class returns the manifest of an IngressClass for headgate. Like all manifests of this file, it begins with the YAML separator "---", so
@@ -19,7 +21,7 @@ func Class(name string) string {
 // TLSSecret returns the manifest of a Secret of type kubernetes.io/tls. name is inserted into the YAML as it is, so it may be followed by
 // more metadata, as in "tls, namespace: shop".
 func TLSSecret(name string, c *tls.Certificate) string {
-	return RawTLSSecret(name, CertificatePEM(c), KeyPEM(c))
+	return RawTLSSecret(name, testcert.CertificatePEM(c), testcert.KeyPEM(c))
 }
 
 // RawTLSSecret is like TLSSecret, but accepts any bytes as the certificate chain and the key, even invalid ones.

@@ -9,26 +9,27 @@ import (
 	"time"
 
 	"headgate/test/kit/netns"
+	"headgate/test/kit/testlog"
 )
 
 // Run starts a daemon or an nginx whose files are below dir, and returns its output. When the test ends, the process gets SIGTERM.
 // The test fails if the process does not exit cleanly, or if the logs show a crash or another serious error.
-func Run(tb testing.TB, cmd *exec.Cmd, dir string) *Log {
+func Run(tb testing.TB, cmd *exec.Cmd, dir string) *testlog.Buffer {
 	tb.Helper()
 	return RunWith(tb, (*exec.Cmd).Start, cmd, dir)
 }
 
 // RunWith is Run with another way to start the process, such as inside a network namespace.
-func RunWith(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir string) *Log {
+func RunWith(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir string) *testlog.Buffer {
 	tb.Helper()
 	log, _ := RunUntilStopped(tb, start, cmd, dir)
 	return log
 }
 
 // RunUntilStopped is like RunWith, but also returns a function that stops the process early.
-func RunUntilStopped(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir string) (log *Log, stop func()) {
+func RunUntilStopped(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir string) (log *testlog.Buffer, stop func()) {
 	tb.Helper()
-	log = &Log{}
+	log = &testlog.Buffer{}
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := start(cmd); err != nil {
 		tb.Fatal(err)

@@ -20,6 +20,7 @@ import (
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/pebble"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func (l *lab) awaitPausedChallenge(reached chan struct{}) {
@@ -151,7 +152,7 @@ func TestTwoHostsWithACluster(t *testing.T) {
 	hosts := l.startHosts(2, "manifests: []\nkubeconfig: "+l.writeKubeconfig(cluster, settings)+"\n"+settings)
 	l.AwaitGroup()
 	l.MoveVIP(hosts[1].Host)
-	certManagerCert := product.Issue(t, nil, "shop.example.com", "shop.example.com")
+	certManagerCert := testcert.Issue(nil, "shop.example.com", "shop.example.com")
 	shopWithSecret := strings.Replace(ingress("shop", acmeAnnotation, "shop.example.com"),
 		"spec: {", "spec: {tls: [{secretName: of-cert-manager}], ", 1)
 	cluster.Apply(t, l.backendManifests+product.TLSSecret("of-cert-manager", certManagerCert)+"---\n"+
@@ -172,7 +173,7 @@ func TestTwoHostsWithACluster(t *testing.T) {
 	// A 12-second certificate can expire before it is renewed. The hosts then fall back to the Secret's certificate, so the clients must
 	// trust that certificate too.
 	roots := l.ca.Roots.Clone()
-	roots.AppendCertsFromPEM(product.CertificatePEM(certManagerCert))
+	roots.AppendCertsFromPEM(testcert.CertificatePEM(certManagerCert))
 	// l.get would trust only the test CA. So the clients call get on a stub of a lab, which has nothing but the extended roots.
 	labWithBothRoots := &lab{ca: &testCA{CA: &pebble.CA{Roots: roots}}}
 	for _, h := range hosts {
@@ -207,7 +208,7 @@ func TestTwoHostsWithACluster(t *testing.T) {
 		}
 	}
 	secret, err := cluster.Client.CoreV1().Secrets("default").Get(t.Context(), "of-cert-manager", metav1.GetOptions{})
-	if err != nil || string(secret.Data["tls.crt"]) != string(product.CertificatePEM(certManagerCert)) {
+	if err != nil || string(secret.Data["tls.crt"]) != string(testcert.CertificatePEM(certManagerCert)) {
 		t.Errorf("the Secret of the Ingress was touched: %v", err)
 	}
 }

@@ -20,14 +20,15 @@ import (
 	"headgate/sync/nginx/defaultcert"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func traefikACMEJSON(t *testing.T, certificates ...*tls.Certificate) string {
 	var entries []map[string]any
 	for _, c := range certificates {
-		key := product.PEM("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(c.PrivateKey.(*rsa.PrivateKey)))
+		key := testcert.PEM("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(c.PrivateKey.(*rsa.PrivateKey)))
 		entries = append(entries, map[string]any{
-			"domain": map[string]any{"main": c.Leaf.DNSNames[0]}, "certificate": product.PEM("CERTIFICATE", c.Leaf.Raw), "key": key,
+			"domain": map[string]any{"main": c.Leaf.DNSNames[0]}, "certificate": testcert.PEM("CERTIFICATE", c.Leaf.Raw), "key": key,
 		})
 	}
 	text, err := json.Marshal(map[string]any{"letsencrypt": map[string]any{"Certificates": entries}})
@@ -115,10 +116,10 @@ func TestImportFromTraefik(t *testing.T) {
 	t.Log("the import")
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
-	issuer := product.Issue(t, nil, "the previous CA")
+	issuer := testcert.Issue(nil, "the previous CA")
 	issuedDaysAgo := func(days int, names ...string) *tls.Certificate {
 		from := time.Now().AddDate(0, 0, -days)
-		return product.Sign(t, issuer, key, &x509.Certificate{DNSNames: names, NotBefore: from, NotAfter: from.AddDate(0, 0, 90)})
+		return testcert.Sign(issuer, key, &x509.Certificate{DNSNames: names, NotBefore: from, NotAfter: from.AddDate(0, 0, 90)})
 	}
 	fresh := issuedDaysAgo(1, "shop.example.com", "gateway.example.com", "*.gateway.example.com")
 	dueForRenewal := issuedDaysAgo(70, "due.example.com")

@@ -27,6 +27,7 @@ import (
 	"headgate/test/kit/mmdb"
 	"headgate/test/kit/pebble"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 	"headgate/test/kit/viplab"
 )
 
@@ -274,8 +275,8 @@ func startIdentityProvider(t *testing.T) (certificatePEM []byte) {
 		},
 		"/keys": {"keys": []map[string]string{{"kty": "OKP", "crv": "Ed25519", "kid": "one", "x": base64.RawURLEncoding.EncodeToString(key)}}},
 	}
-	root := product.Issue(t, nil, "root of the identity provider")
-	serverCert := product.Sign(t, root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(providerAddress)}})
+	root := testcert.Issue(nil, "root of the identity provider")
+	serverCert := testcert.Sign(root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(providerAddress)}})
 	server := &httptest.Server{
 		Listener: listen(t, providerAddress+":443"),
 		TLS:      &tls.Config{Certificates: []tls.Certificate{*serverCert}},
@@ -285,7 +286,7 @@ func startIdentityProvider(t *testing.T) (certificatePEM []byte) {
 	}
 	server.StartTLS()
 	t.Cleanup(server.Close)
-	return product.CertificatePEM(root)
+	return testcert.CertificatePEM(root)
 }
 
 // trackingListener remembers its connections, so that a test can close all connections from one host.

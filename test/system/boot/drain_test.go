@@ -1,14 +1,14 @@
 package boot
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"net/http"
 	"strings"
-	"sync"
 	"testing"
 	"time"
+
+	"headgate/test/kit/testlog"
 )
 
 // heldRequest is a request whose response headers have arrived, while the backend still holds back the end of the body.
@@ -45,26 +45,8 @@ func (r heldRequest) assertCompletes(t *testing.T) {
 	}
 }
 
-// commandOutput collects the output of a command. It can be read while the command is still running.
-type commandOutput struct {
-	mu   sync.Mutex // guards text
-	text bytes.Buffer
-}
-
-func (o *commandOutput) Write(b []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.Write(b)
-}
-
-func (o *commandOutput) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.String()
-}
-
-func (h *host) startCommand(ctx context.Context, command ...string) (out *commandOutput, ended <-chan error) {
-	out = &commandOutput{}
+func (h *host) startCommand(ctx context.Context, command ...string) (out *testlog.Buffer, ended <-chan error) {
+	out = &testlog.Buffer{}
 	result := make(chan error, 1)
 	go func() { result <- h.runTo(ctx, out, command...) }()
 	return out, result

@@ -15,6 +15,7 @@ import (
 	"headgate/test/kit/needs"
 	"headgate/test/kit/pebble"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 var kubernetesRelease = flag.String("kubernetes", "", "the release of Kubernetes for the tests with a complete cluster, such as 1.34")
@@ -120,8 +121,8 @@ func startFakeLetsEncrypt(t *testing.T) string {
 	pebble.ServeNames(t, serverAddress+":53", applicationVIP)
 	const noShortLivedProfile = 0
 	ca := pebble.New(serverAddress+":53", noShortLivedProfile)
-	root := product.Issue(t, nil, "Test CA")
-	certificate := product.Issue(t, root, letsEncryptHost, letsEncryptHost)
+	root := testcert.Issue(nil, "Test CA")
+	certificate := testcert.Issue(root, letsEncryptHost, letsEncryptHost)
 	listener, err := tls.Listen("tcp", serverAddress+":443", &tls.Config{Certificates: []tls.Certificate{*certificate}})
 	product.Must(t, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -130,7 +131,7 @@ func startFakeLetsEncrypt(t *testing.T) string {
 	})}
 	go func() { _ = server.Serve(listener) }() // until Close
 	t.Cleanup(func() { _ = server.Close() })
-	return string(product.CertificatePEM(root))
+	return string(testcert.CertificatePEM(root))
 }
 
 func (s *clusterSite) runOnWorkstation(t *testing.T, commands string) string {

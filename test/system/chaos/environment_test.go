@@ -22,6 +22,7 @@ import (
 	"headgate/sync/nginx/statelog"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // environment is the fixture of a chaos scenario: a real API server, and a gateway that reads its objects from that server.
@@ -95,7 +96,7 @@ spec:
 
 func newCertificate(t *testing.T, host string, notBefore time.Time) *tls.Certificate {
 	t.Helper()
-	return product.Sign(t, nil, nil, &x509.Certificate{
+	return testcert.Sign(nil, nil, &x509.Certificate{
 		Subject: pkix.Name{CommonName: host}, DNSNames: []string{host}, NotBefore: notBefore, NotAfter: notBefore.Add(24 * time.Hour),
 	})
 }

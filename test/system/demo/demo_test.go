@@ -16,6 +16,7 @@ import (
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testlog"
 )
 
 func TestMain(m *testing.M) {
@@ -26,7 +27,7 @@ func TestMain(m *testing.M) {
 func TestDemoFailsOverAndLeavesNoProcess(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "demo")
 	product.Must(t, product.GoBuild(program, "headgate/test/programs/demo"))
-	demo, output := exec.CommandContext(t.Context(), program, "-headgate", product.Binary()), &product.Log{}
+	demo, output := exec.CommandContext(t.Context(), program, "-headgate", product.Binary()), &testlog.Buffer{}
 	demo.Stdout, demo.Stderr = output, output
 	input, err := demo.StdinPipe()
 	product.Must(t, err)

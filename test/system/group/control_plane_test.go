@@ -18,6 +18,7 @@ import (
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // controlPlaneNode is a fake Kubernetes control-plane node. It responds with its name on port 6443 (the API server) and on port 9345
@@ -38,7 +39,7 @@ func startControlPlaneNode(t *testing.T, l *hosts.Lab, name string, address neti
 	})}
 	t.Cleanup(func() { _ = server.Close() })
 	var api, supervisor net.Listener
-	tlsConfig := &tls.Config{Certificates: []tls.Certificate{*product.Issue(t, nil, name, name)}}
+	tlsConfig := &tls.Config{Certificates: []tls.Certificate{*testcert.Issue(nil, name, name)}}
 	product.Must(t, node.Namespace.Do(func() (err error) {
 		api, err = tls.Listen("tcp", ":6443", tlsConfig)
 		if err == nil {

@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func TestMain(m *testing.M) {
@@ -60,7 +61,7 @@ func newLab(t *testing.T, hostCount int) *lab {
 	}
 	l.hosts = l.Start(hostCount, settings)
 	l.writeManifests("site.yaml", product.Class("edge"), product.Service{Name: "app"}.At(l.pods...),
-		product.TLSSecret("site", product.Issue(t, nil, "site", "*.example.com")),
+		product.TLSSecret("site", testcert.Issue(nil, "site", "*.example.com")),
 		rateLimitedIngress("quota", fmt.Sprintf("{requests: %d, per: month, scope: group}", quota)),
 		rateLimitedIngress("rate", "{requests: 2, per: minute, scope: group}"),
 		rateLimitedIngress("own", "{requests: 2, per: month}"), // without a scope, each host counts on its own

@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/pebble"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // fixtures maps the name of a guide to a function that starts the servers that the guide assumes, such as a CA.
@@ -97,10 +98,10 @@ func (h *host) startServer(address string, handler http.HandlerFunc, certificate
 
 // servePublicSite stands in for a site on the internet: the edge host resolves its name and trusts its certificate.
 func (h *host) servePublicSite(name string, handler http.HandlerFunc) {
-	authority := product.Issue(h.t, nil, "Test CA")
-	h.writeFile("/etc/ssl/certs/ca-certificates.crt", string(product.CertificatePEM(authority)))
+	authority := testcert.Issue(nil, "Test CA")
+	h.writeFile("/etc/ssl/certs/ca-certificates.crt", string(testcert.CertificatePEM(authority)))
 	h.writeFile("/etc/hosts", product.Read(h.t, "/etc/hosts")+outsideAddress+" "+name+"\n")
-	h.startServer(outsideAddress+":443", handler, *product.Issue(h.t, authority, name, name))
+	h.startServer(outsideAddress+":443", handler, *testcert.Issue(authority, name, name))
 }
 
 // startCA runs the test CA Pebble under Let's Encrypt's hostname, so that a guide works with the default ACME settings.

@@ -17,6 +17,7 @@ import (
 	"headgate/test/kit/markdown"
 	"headgate/test/kit/pebble"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 // wholeSite names the subtest that follows the recipes for a whole host or Gateway, on a site with every kind of route.
@@ -354,7 +355,7 @@ func (h *host) followRecipe(r recipe) {
 // startServersOfTheWholeSite starts the endpoints that testdata/whole-site.sh names, and the site behind an ExternalName.
 func (h *host) startServersOfTheWholeSite() {
 	h.startGRPCServer()
-	h.startServer(":8443", whoami("tls"), *product.Issue(h.t, nil, "pod"))
+	h.startServer(":8443", whoami("tls"), *testcert.Issue(nil, "pod"))
 	h.startServer(":80", whoami("external"))
 	pebble.ServeNames(h.t, nameServer, outsideAddress)
 	var socket net.PacketConn

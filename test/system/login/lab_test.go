@@ -20,6 +20,8 @@ import (
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
+	"headgate/test/kit/testlog"
 )
 
 func TestMain(m *testing.M) {
@@ -101,7 +103,7 @@ func buildManifests(t *testing.T, providerCA string) []string {
 		strings.NewReplacer("ISSUER", issuer, "CLIENT-SECRET", clientSecret).Replace(product.Read(t, "testdata/wiki.yaml")),
 		product.Class("headgate"), product.Service{Name: "wiki", Namespace: "wiki"}.At(backendAddress),
 		product.Service{Name: "web", Namespace: "platform"}.At(backendAddress),
-		product.TLSSecret("wiki-tls, namespace: wiki", product.Issue(t, nil, "wiki", "wiki.example.com")),
+		product.TLSSecret("wiki-tls, namespace: wiki", testcert.Issue(nil, "wiki", "wiki.example.com")),
 		fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: provider, namespace: platform}, data: {ca.crt: %q}}", providerCA),
 		strings.ReplaceAll(product.Read(t, "testdata/objects.yaml"), "ISSUER", issuer),
 	}
@@ -134,7 +136,7 @@ func (l *lab) startProvider(t *testing.T) string {
 		"https://shop.example.com"+callbackPath,
 		"http://wiki.example.com"+callbackPath, "http://shop.example.com"+callbackPath, "http://wrong.example.com"+callbackPath,
 		"http://a.teams.example.com"+callbackPath)
-	var log product.Log
+	var log testlog.Buffer
 	cmd.Stderr = &log
 	input, err := cmd.StdinPipe()
 	product.Must(t, err)

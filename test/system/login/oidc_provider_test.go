@@ -16,6 +16,8 @@ import (
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
+	"headgate/test/kit/testlog"
 )
 
 // npmLab is a gateway on loopback whose OpenID Connect login uses the npm package oidc-provider (web/tests/oidc-provider.mjs).
@@ -83,16 +85,16 @@ func newNPMLab(t *testing.T) *npmLab {
 func (l *npmLab) startProvider(t *testing.T) []byte {
 	issuer, err := url.Parse(l.issuer)
 	product.Must(t, err)
-	certificate := product.Sign(t, nil, nil, &x509.Certificate{IsCA: true, IPAddresses: []net.IP{net.ParseIP(issuer.Hostname())}})
+	certificate := testcert.Sign(nil, nil, &x509.Certificate{IsCA: true, IPAddresses: []net.IP{net.ParseIP(issuer.Hostname())}})
 	key, err := x509.MarshalPKCS8PrivateKey(certificate.PrivateKey)
 	product.Must(t, err)
-	ca, dir := product.PEM("CERTIFICATE", certificate.Certificate[0]), t.TempDir()
+	ca, dir := testcert.PEM("CERTIFICATE", certificate.Certificate[0]), t.TempDir()
 	product.Must(t, os.WriteFile(dir+"/tls.crt", ca, 0o600))
-	product.Must(t, os.WriteFile(dir+"/tls.key", product.PEM("PRIVATE KEY", key), 0o600))
+	product.Must(t, os.WriteFile(dir+"/tls.key", testcert.PEM("PRIVATE KEY", key), 0o600))
 
 	cmd := exec.Command("node", "../../../web/tests/oidc-provider.mjs", l.issuer, dir+"/tls.crt", dir+"/tls.key",
 		fmt.Sprintf(npmClients, clientSecret))
-	var log product.Log
+	var log testlog.Buffer
 	cmd.Stdout, cmd.Stderr = &log, &log
 	input, err := cmd.StdinPipe()
 	product.Must(t, err)

@@ -17,6 +17,7 @@ import (
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func TestMain(m *testing.M) { apiserver.Main(m, product.RacedHeadgate) }
@@ -171,7 +172,7 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 		})
 	})
 	t.Run("new hosts and certificates need no reload", func(t *testing.T) {
-		cluster.Apply(t, product.TLSSecret("tls, namespace: shop", product.Issue(t, nil, "tls.test", "tls.test")))
+		cluster.Apply(t, product.TLSSecret("tls, namespace: shop", testcert.Issue(nil, "tls.test", "tls.test")))
 		cluster.Apply(t, ingress("tls", "tls.test", "tls"))
 		g.awaitStatusCode("https://tls.test/", http.StatusOK)
 		// The Secret has a watch of its own, so it may arrive after the Ingress.

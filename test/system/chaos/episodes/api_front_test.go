@@ -20,6 +20,7 @@ import (
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 	"headgate/test/kit/viplab"
 )
 
@@ -43,7 +44,7 @@ func startAPIFront(t *testing.T, cluster *apiserver.Cluster, node *netns.Namespa
 	product.Must(t, err)
 	transport, err := rest.TransportFor(rest.AnonymousClientConfig(cluster.Config()))
 	product.Must(t, err)
-	f := &apiFront{node: node, certificate: product.Issue(t, nil, apiName, apiName)}
+	f := &apiFront{node: node, certificate: testcert.Issue(nil, apiName, apiName)}
 	f.proxy = &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }, Transport: transport, FlushInterval: -1,
 		ErrorLog:     slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
@@ -76,7 +77,7 @@ func (f *apiFront) kubeconfig(t *testing.T, directPath string) string {
 	config, err := clientcmd.LoadFromFile(directPath)
 	product.Must(t, err)
 	for _, c := range config.Clusters {
-		c.Server, c.TLSServerName, c.CertificateAuthorityData = "https://"+apiAddress(), apiName, product.CertificatePEM(f.certificate)
+		c.Server, c.TLSServerName, c.CertificateAuthorityData = "https://"+apiAddress(), apiName, testcert.CertificatePEM(f.certificate)
 	}
 	text, err := clientcmd.Write(*config)
 	product.Must(t, err)

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"strings"
 
-	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
@@ -31,7 +31,7 @@ func (l *lab) createFirstObjects() {
 		}
 	}
 	// These sites need objects that are read by name: a Secret with passwords, and a ConfigMap with the CA of the pods.
-	l.cluster.Apply(l.t, manifest("v1", key{"ConfigMap", steady, "ca"}, "", "data: {ca.crt: %q}", product.CertificatePEM(l.pods.ca))+
+	l.cluster.Apply(l.t, manifest("v1", key{"ConfigMap", steady, "ca"}, "", "data: {ca.crt: %q}", testcert.CertificatePEM(l.pods.ca))+
 		manifest(gatewayAPI, key{"BackendTLSPolicy", steady, "shop"}, "", `spec:
   targetRefs: [{group: "", kind: Service, name: shop, sectionName: https}]
   validation: {hostname: %s, caCertificateRefs: [{group: "", kind: ConfigMap, name: ca}]}`, podTLSName))

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/netns"
-	"headgate/test/kit/product"
+	"headgate/test/kit/testcert"
 )
 
 const (
@@ -38,11 +38,11 @@ func podAddresses(pod byte) []netip.Addr {
 }
 
 func startPods(t *testing.T, node *netns.Namespace) *pods {
-	p := &pods{ca: product.Issue(t, nil, "pods"), apps: map[byte]string{}, retired: map[byte]bool{}}
+	p := &pods{ca: testcert.Issue(nil, "pods"), apps: map[byte]string{}, retired: map[byte]bool{}}
 	shell(t, node, "ip route add local %s dev lo; ip route add local %s dev lo", podNetwork4, podNetwork6)
 	node.Sysctl(t, "net/ipv6/ip_nonlocal_bind", "1") // Otherwise IPv6 cannot answer from the address of a local route.
 	serve(t, node, ":8080", p, nil)
-	serve(t, node, ":8443", p, product.Issue(t, p.ca, podTLSName, podTLSName))
+	serve(t, node, ":8443", p, testcert.Issue(p.ca, podTLSName, podTLSName))
 	return p
 }
 

@@ -1,4 +1,6 @@
-package product
+// Package testcert makes certificates for tests and benchmarks. It imports nothing of headgate, so that any package's tests can use it.
+// An invalid template is a bug in the test, and causes a panic.
+package testcert
 
 import (
 	"crypto"
@@ -9,25 +11,20 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
-	"testing"
 	"time"
 )
 
 // Issue creates a test certificate for the hosts. Without hosts it is a CA certificate, and with a nil issuer it is self-signed.
-func Issue(tb testing.TB, issuer *tls.Certificate, commonName string, hosts ...string) *tls.Certificate {
-	tb.Helper()
-	return Sign(tb, issuer, nil, &x509.Certificate{Subject: pkix.Name{CommonName: commonName}, DNSNames: hosts, IsCA: len(hosts) == 0})
+func Issue(issuer *tls.Certificate, commonName string, hosts ...string) *tls.Certificate {
+	return Sign(issuer, nil, &x509.Certificate{Subject: pkix.Name{CommonName: commonName}, DNSNames: hosts, IsCA: len(hosts) == 0})
 }
 
 // Sign is like Issue, but takes a template. A nil key means a new ECDSA key. A template without times is valid for a year.
-func Sign(tb testing.TB, issuer *tls.Certificate, key crypto.Signer, template *x509.Certificate) *tls.Certificate {
-	tb.Helper()
-	var err error
+func Sign(issuer *tls.Certificate, key crypto.Signer, template *x509.Certificate) *tls.Certificate {
 	if key == nil {
-		key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-		Must(tb, err)
+		key = must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	}
-	if template.NotBefore.IsZero() {
+	if template.NotBefore.IsZero() && template.NotAfter.IsZero() {
 		template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0)
 	}
 	template.BasicConstraintsValid = true
@@ -37,11 +34,20 @@ func Sign(tb testing.TB, issuer *tls.Certificate, key crypto.Signer, template *x
 	if issuer == nil {
 		issuer = &tls.Certificate{Leaf: template, PrivateKey: key}
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, issuer.Leaf, key.Public(), issuer.PrivateKey)
-	Must(tb, err)
-	leaf, err := x509.ParseCertificate(der)
-	Must(tb, err)
-	return &tls.Certificate{Certificate: [][]byte{der}, Leaf: leaf, PrivateKey: key}
+	der := SignPublicKey(issuer, key.Public(), template)
+	return &tls.Certificate{Certificate: [][]byte{der}, Leaf: must(x509.ParseCertificate(der)), PrivateKey: key}
+}
+
+// SignPublicKey returns the template in DER, without any default. With Ed25519 keys and a serial number, the result is reproducible.
+func SignPublicKey(issuer *tls.Certificate, public crypto.PublicKey, template *x509.Certificate) []byte {
+	return must(x509.CreateCertificate(rand.Reader, template, issuer.Leaf, public, issuer.PrivateKey))
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
 }
 
 // PEM encodes one block.
@@ -59,11 +65,7 @@ func CertificatePEM(certificates ...*tls.Certificate) (text []byte) {
 
 // KeyDER encodes the private key as PKCS #8.
 func KeyDER(c *tls.Certificate) []byte {
-	der, err := x509.MarshalPKCS8PrivateKey(c.PrivateKey)
-	if err != nil {
-		panic(err) // unreachable for the key types that Sign accepts
-	}
-	return der
+	return must(x509.MarshalPKCS8PrivateKey(c.PrivateKey))
 }
 
 // KeyPEM encodes the private key.
