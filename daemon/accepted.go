@@ -102,9 +102,7 @@ func (rl *reloader) configFileError() (errText string, onlyReloadFailed bool) {
 func (rl *reloader) recordRefusedReload(refusal error) {
 	rl.validation.mu.Lock()
 	defer rl.validation.mu.Unlock()
-	rl.validation.checked = true
-	rl.validation.content = rl.fileContentOrError()
-	rl.validation.errText = config.Explain(refusal)
+	rl.storeValidationLocked(rl.fileContentOrError(), config.Explain(refusal))
 	rl.validation.onlyReloadFailed = true
 }
 
@@ -124,6 +122,10 @@ func (rl *reloader) recordValidationLocked(content []byte, validationErr error) 
 	default:
 		rl.env.log.Error("the configuration file is invalid: using the last good configuration", "err", errText)
 	}
+	rl.storeValidationLocked(content, errText)
+}
+
+func (rl *reloader) storeValidationLocked(content []byte, errText string) {
 	rl.validation.checked = true
 	rl.validation.content = content
 	rl.validation.errText = errText

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
@@ -22,13 +23,9 @@ type servedView struct {
 	fromStoredState bool
 }
 
-func serviceOf(u *model.Upstream) snapshot.Key {
-	return snapshot.Key{Namespace: u.ID.Namespace(), Name: u.ID.ServiceName()}
-}
-
 func (v servedView) findService(u *model.Upstream) *snapshot.Service {
 	kind, _ := snapshot.KindNamed("Service")
-	service, _ := kind.Find(v.objects, serviceOf(u)).(*snapshot.Service)
+	service, _ := kind.Find(v.objects, claim.ServiceOf(u.ID)).(*snapshot.Service)
 	return service
 }
 
@@ -137,7 +134,7 @@ func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState)
 			continue // The address is no pod, but perhaps a server outside the cluster, which several Services may share.
 		}
 		inListing[e] = true
-		if slices.ContainsFunc(owners, func(owner lossguard.Owner) bool { return owner.Service == serviceOf(u) }) {
+		if slices.ContainsFunc(owners, func(owner lossguard.Owner) bool { return owner.Service == claim.ServiceOf(u.ID) }) {
 			stillOwned[e] = true
 		}
 	}

@@ -48,10 +48,16 @@ func (id UpstreamID) Port() string {
 	return port
 }
 
-func (id UpstreamID) IsUDP() bool { return strings.HasPrefix(id.Variant(), string(UDP)) }
+func (id UpstreamID) IsUDP() bool { return IsUDPVariant(id.Variant()) }
 
-func (id UpstreamID) IsStream() bool {
-	return id.IsUDP() || strings.HasPrefix(id.Variant(), string(TCP))
+func (id UpstreamID) IsStream() bool { return IsStreamVariant(id.Variant()) }
+
+// IsUDPVariant reports whether an upstream with this variant forwards UDP.
+func IsUDPVariant(variant string) bool { return strings.HasPrefix(variant, string(UDP)) }
+
+// IsStreamVariant reports whether an upstream with this variant forwards TCP or UDP, instead of HTTP.
+func IsStreamVariant(variant string) bool {
+	return IsUDPVariant(variant) || strings.HasPrefix(variant, string(TCP))
 }
 
 func (id UpstreamID) IsURL() bool { return strings.HasPrefix(id.Variant(), URLVariant) }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
@@ -103,7 +104,7 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 	if !isStream {
 		liveView, err = proxy.View(ctx, id)
 	}
-	serviceKey := serviceOf(id)
+	serviceKey := claim.ServiceOf(model.UpstreamID(id))
 	service := Service{
 		Upstream: id, Stream: isStream, Algorithm: liveView.Algorithm, Panic: liveView.Panic, Queued: liveView.Queued,
 		Problems: assemble.ProblemsOf(built.Problems, "Service", serviceKey.Namespace, serviceKey.Name),
@@ -133,11 +134,6 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 	worstFirst := []State{Down, Ejected, Unused, NotReady, Draining, Up, Indirect}
 	slices.SortStableFunc(pods, func(a, b Pod) int { return slices.Index(worstFirst, a.State) - slices.Index(worstFirst, b.State) })
 	return service, pods, nil
-}
-
-func serviceOf(upstream string) snapshot.Key {
-	id := model.UpstreamID(upstream)
-	return snapshot.Key{Namespace: id.Namespace(), Name: id.ServiceName()}
 }
 
 func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot.Endpoint) []Pod {

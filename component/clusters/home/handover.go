@@ -8,7 +8,6 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/ipam"
-	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
 
@@ -145,7 +144,7 @@ func (c carriedAddresses) isStatusUnchanged(object snapshot.Object) bool {
 func stickyObjects(current gatewayState) (keys []claim.Key) {
 	for u := range current.result.Model.Upstreams.All() {
 		if u.Cookie != nil && u.Cookie.Key != "" {
-			keys = append(keys, claim.Key{Kind: "Service", Key: serviceOf(u.ID)})
+			keys = append(keys, claim.Key{Kind: "Service", Key: claim.ServiceOf(u.ID)})
 		}
 	}
 	for _, route := range current.objects.HTTPRoutes {
@@ -163,10 +162,6 @@ func stickyObjects(current gatewayState) (keys []claim.Key) {
 		}
 	}
 	return slices.Compact(keys)
-}
-
-func serviceOf(id model.UpstreamID) snapshot.Key {
-	return snapshot.Key{Namespace: id.Namespace(), Name: id.ServiceName()}
 }
 
 func (r objectRef) findByUID(s *snapshot.Snapshot) snapshot.Object {

@@ -293,11 +293,11 @@ func (c *comparison) compareEndpoints() {
 	worksAfter := servingPorts(c.nextHome)
 	for u := range c.nextHome.result.Model.Upstreams.All() {
 		if worksBefore[u.ID.Plain()] && !worksAfter[u.ID.Plain()] {
-			c.addLoss("endpoints", "Service %s would have no healthy endpoint that gets traffic", serviceOf(u.ID))
+			c.addLoss("endpoints", "Service %s would have no healthy endpoint that gets traffic", claim.ServiceOf(u.ID))
 		}
 	}
 	for u := range c.oldHome.result.Model.Upstreams.All() {
-		service := claim.Key{Kind: "Service", Key: serviceOf(u.ID)}
+		service := claim.Key{Kind: "Service", Key: claim.ServiceOf(u.ID)}
 		existsOnlyInOldHome := findByName(c.oldHome.objects, service) != nil && findByName(c.nextHome.objects, service) == nil
 		if worksBefore[u.ID.Plain()] && existsOnlyInOldHome {
 			c.addLoss("endpoints", "%s does not exist in the new primary cluster", service)

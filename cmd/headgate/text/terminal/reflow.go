@@ -7,11 +7,13 @@ import (
 	"headgate/internal/lazyregexp"
 )
 
+// A quoted command counts as one word, because a pasted line break would run half of it.
+const wordOrQuotedCommand = "\\(?'[^']*'\\S*|`[^`]*`\\S*|\\S+"
+
 var (
 	// itemLabel matches the start of an indented list item: a dash, or a term that at least two spaces set apart from its description.
 	itemLabel = lazyregexp.New(`^ +(?:- |\S.*?  +)`)
-	// A quoted command counts as one word, because a pasted line break would run half of it.
-	proseWord = lazyregexp.New("\\(?'[^']*'\\S*|`[^`]*`\\S*|\\S+")
+	proseWord = lazyregexp.New(wordOrQuotedCommand)
 	// shellWords matches a word of a command line. A flag includes its value, and a pipe or a redirection includes the word after it.
 	shellWords   = lazyregexp.New(`(?:[|>] )?(?:--?[a-z][a-z-]* )?(?:'[^']*'|"[^"]*"|\S)+`)
 	continuation = lazyregexp.New(` \\\n +`)
@@ -62,12 +64,21 @@ func fill(label, body string, width int) string {
 	return label + strings.Join(packLines(words, width-margin), "\n"+strings.Repeat(" ", margin)) + "\n"
 }
 
-func packLines(words []string, width int) (lines []string) {
+func packLines(words []string, width int) []string {
+	spaced := make([]string, len(words))
+	for i, word := range words {
+		spaced[i] = " " + word
+	}
+	return packSpacedWords(spaced, width)
+}
+
+// packSpacedWords takes each word with the spaces before it, and drops those at the start of a line.
+func packSpacedWords(words []string, width int) (lines []string) {
 	for _, word := range words {
-		if last := len(lines) - 1; last >= 0 && utf8.RuneCountInString(lines[last]+" "+word) <= width {
-			lines[last] += " " + word
+		if last := len(lines) - 1; last >= 0 && utf8.RuneCountInString(lines[last]+word) <= width {
+			lines[last] += word
 		} else {
-			lines = append(lines, word)
+			lines = append(lines, strings.TrimLeft(word, " "))
 		}
 	}
 	return lines

@@ -46,8 +46,8 @@ func Fits(w io.Writer, text string) bool {
 }
 
 func wrap(text string, indent, width int) string {
-	// A command counts as one word, because a pasted line break would run half of it. Commands are quoted, or follow an arrow.
-	word := regexp.MustCompile(" *(?:(?:→|->) .*|kubectl [^;]*|`[^`]*`\\S*|'[^']*'\\S*|\\S+)")
+	// A remedy follows an arrow, and the commands in the problems of objects have no quotes.
+	word := regexp.MustCompile(` *(?:(?:→|->) .*|kubectl [^;]*|` + wordOrQuotedCommand + ")")
 	var b strings.Builder
 	for line := range strings.Lines(text) {
 		runes := []rune(strings.TrimSuffix(line, "\n"))
@@ -57,17 +57,8 @@ func wrap(text string, indent, width int) string {
 		}
 		body := string(runes[indent:])
 		margin := indent + len(body) - len(strings.TrimPrefix(strings.TrimLeft(body, " "), "- "))
-		b.WriteString(string(runes[:indent]))
-		column := indent
-		for _, next := range word.FindAllString(body, -1) {
-			if column > margin && column+utf8.RuneCountInString(next) > width {
-				b.WriteString("\n" + strings.Repeat(" ", margin))
-				column, next = margin, strings.TrimLeft(next, " ")
-			}
-			b.WriteString(next)
-			column += utf8.RuneCountInString(next)
-		}
-		b.WriteByte('\n')
+		words := word.FindAllString(string(runes[margin:]), -1)
+		b.WriteString(string(runes[:margin]) + strings.Join(packSpacedWords(words, width-margin), "\n"+strings.Repeat(" ", margin)) + "\n")
 	}
 	return b.String()
 }

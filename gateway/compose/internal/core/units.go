@@ -72,7 +72,6 @@ func KeyOfTrust(service snapshot.Key) snapshot.Key {
 }
 
 // KeyOfName returns the dependency key for the hostname in a URL, such as an auth-url.
-func KeyOfName(name string) snapshot.Key { return snapshot.Key{Namespace: "#" + ByURL, Name: name} }
-
-// ByURL marks an upstream that comes from a URL instead of a Service. Such an upstream is named after the URL's hostname.
-const ByURL = model.URLVariant
+func KeyOfName(name string) snapshot.Key {
+	return snapshot.Key{Namespace: "#" + model.URLVariant, Name: name}
+}

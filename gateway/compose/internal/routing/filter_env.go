@@ -276,7 +276,7 @@ func (w *filterWorld) IdentityProviderUpstream(url *claim.URL, setting claim.Set
 	id = resolver.useUpstream(upstream.Ref{
 		Service:           snapshot.Key{Namespace: resolver.path.Version.Meta.Namespace, Name: url.Host},
 		Port:              url.Port,
-		Variant:           core.ByURL,
+		Variant:           model.URLVariant,
 		MayPointToGateway: true,
 	})
 	return id, resolver.problems
@@ -304,7 +304,7 @@ func (w *filterWorld) OwnListenerUpstream(url *claim.URL) model.UpstreamID {
 		}
 		return resolver.useUpstream(upstream.Ref{
 			Service: snapshot.Key{Namespace: resolver.path.Version.Meta.Namespace, Name: address.String()},
-			Port:    listener.Address.Port(), Variant: core.ByURL, MayPointToGateway: true,
+			Port:    listener.Address.Port(), Variant: model.URLVariant, MayPointToGateway: true,
 		})
 	}
 	return ""

@@ -125,7 +125,7 @@ func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 	// The daemon resolves a name only while it has an upstream. So register one now, even if the name turns out to be a Service or this
 	// gateway.
 	id := r.useUpstream(upstream.Ref{
-		Service: snapshot.Key{Namespace: r.path.Version.Meta.Namespace, Name: name}, Port: r.url.Port, Variant: core.ByURL,
+		Service: snapshot.Key{Namespace: r.path.Version.Meta.Namespace, Name: name}, Port: r.url.Port, Variant: model.URLVariant,
 	})
 	if key, isService := r.upstreams.ServiceMeantBy(name); isService {
 		r.rebuildOnChangeOf(key)

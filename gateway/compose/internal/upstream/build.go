@@ -32,7 +32,7 @@ type upstreamOutput struct {
 	requestedPeers   int            // the number of peers before the quota is applied
 }
 
-func (r Ref) isForURL() bool { return r.Variant == core.ByURL }
+func (r Ref) isForURL() bool { return r.Variant == model.URLVariant }
 
 func (st *Stage) rebuildDirty() {
 	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices)

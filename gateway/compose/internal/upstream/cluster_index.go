@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"headgate/gateway/compose/internal/collection"
-	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
 
@@ -87,7 +87,7 @@ func (st *Stage) MarkOriginals(changed ...*snapshot.Service) {
 // first caller or loses its last one.
 func (st *Stage) CountCallers(refs []Ref, delta int) {
 	for _, ref := range refs {
-		if ref.Variant == core.ByURL {
+		if ref.Variant == model.URLVariant {
 			continue
 		}
 		before := st.callerCountByService[ref.Service]

@@ -22,11 +22,9 @@ type Ref struct {
 	MayPointToGateway bool
 }
 
-func (r Ref) isUDP() bool { return strings.HasPrefix(r.Variant, string(model.UDP)) }
+func (r Ref) isUDP() bool { return model.IsUDPVariant(r.Variant) }
 
-func (r Ref) isStream() bool {
-	return r.isUDP() || strings.HasPrefix(r.Variant, string(model.TCP))
-}
+func (r Ref) isStream() bool { return model.IsStreamVariant(r.Variant) }
 
 func (r Ref) protocol() string {
 	if r.isUDP() {
