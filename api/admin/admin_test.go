@@ -65,6 +65,16 @@ func healthyStatus() Status {
 		}, {
 			Origin: "broken.yaml:3", Reason: "Unreadable", Message: "not YAML: close the bracket",
 		}},
+		TLSDependencies: []TLSDependency{
+			{
+				Kind: "revocation-list", Object: "Secret shop/clients", Subject: "CN=team",
+				NotAfter: time.Unix(1800090000, 0).UTC(), WarnFrom: time.Unix(1800080000, 0).UTC(),
+			},
+			{
+				Kind: "revocation-list", Object: "Secret shop/clients", Subject: "CN=root",
+				NotAfter: time.Unix(1800100000, 0).UTC(), WarnFrom: time.Unix(1800000000, 0).UTC(),
+			},
+		},
 		Certificates: []Certificate{
 			{ID: "blog/tls", NotBefore: testTime().Add(-10 * 24 * time.Hour), NotAfter: testTime().Add(80 * 24 * time.Hour)},
 			{ID: "shop/tls", NotAfter: testTime().Add(-24 * time.Hour)},
