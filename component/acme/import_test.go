@@ -90,7 +90,7 @@ func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 	//   - *.a.test can be renewed only with the setting acme.wildcards.
 	//   - a.test is renewed after 60 days.
 	//   - b.test is renewed only once a Kubernetes object asks for it.
-	for i, want := range []string{"acme.wildcards", "from 2027-03-02", "once an object asks"} {
+	for i, want := range []string{"acme.wildcards", "on or after 2027-03-02", "once an object asks"} {
 		if note := result.Names[i].Note; !strings.Contains(note, want) {
 			t.Errorf("the note of %s is %q, want %q in it", result.Names[i].Name, note, want)
 		}

@@ -240,7 +240,7 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 	if withSavedPorts.ConfigMap(tcp.Key).Data["25"] == "" {
 		t.Errorf("the saved TCP port 25 is missing: %+v", result.Kept)
 	}
-	expectProblem(t, result, "its last values still apply")
+	expectProblem(t, result, "its last values apply")
 	expectProblem(t, result, "its last ports are served")
 	if err := os.WriteFile(File(c.StateDir), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)

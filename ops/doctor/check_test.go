@@ -163,11 +163,11 @@ func TestOpenFileLimit(t *testing.T) {
 		"unlimited": {map[string]string{"proc/self/limits": procLimits("unlimited", "unlimited")}, config.Managed, "ok this user may open"},
 		"too few": {
 			map[string]string{"proc/self/limits": procLimits("1024", "4096")}, config.Managed,
-			"warn this user may open 4096 files… need 33792… -> write LimitNOFILE=33792 into headgate.service",
+			"warn this user may open only 4096 files… need 33792… -> write LimitNOFILE=33792 into headgate.service",
 		},
 		"external": {
 			map[string]string{"proc/77/limits": procLimits("1024", "1048576")}, config.External,
-			"warn the running proxy may open 1024 files… -> write LimitNOFILE=33792 into headgate-proxy.service",
+			"warn the running proxy may open only 1024 files… -> write LimitNOFILE=33792 into headgate-proxy.service",
 		},
 		"broken": {
 			map[string]string{"proc/self/limits": "Max open files many\n"}, config.Managed,

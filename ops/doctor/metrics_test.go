@@ -26,8 +26,8 @@ func TestRemoteMetrics(t *testing.T) {
 	}{
 		"off":                {},
 		"free":               {config.RemoteMetrics{Listen: freeAddress}, []string{"ok " + freeAddress}},
-		"held by the daemon": {config.RemoteMetrics{Listen: "0.0.0.0:80"}, []string{"ok 0.0.0.0:80"}},
-		"holder not seen":    {config.RemoteMetrics{Listen: "[::]:443"}, []string{"ok [::]:443"}},
+		"held by the daemon": {config.RemoteMetrics{Listen: "0.0.0.0:80"}, []string{"ok Prometheus scrapes 0.0.0.0:80"}},
+		"holder not seen":    {config.RemoteMetrics{Listen: "[::]:443"}, []string{"ok Prometheus scrapes [::]:443"}},
 		"taken": {
 			config.RemoteMetrics{Listen: "127.0.0.1:8080"}, []string{"fail 127.0.0.1:8080 is taken by python3 (PID 702)… -> write another port"},
 		},
