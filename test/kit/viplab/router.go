@@ -67,14 +67,21 @@ func (n Neighbor) Name() string { return cmp.Or(n.Port, n.Address.String()) }
 func NewRouter(t testing.TB, software Software) *Router {
 	t.Helper()
 	n := netns.New(t)
-	// Enable forwarding, and set the hash policy to 1. That policy includes the ports in the ECMP hash, so that the connections of a single
-	// client are spread over the next hops.
-	for _, key := range []string{
-		"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy",
-	} {
-		n.Sysctl(t, "net/"+key, "1")
-	}
+	RouteByPorts(t, n)
 	return NewRouterIn(t, software, n)
+}
+
+// RouteByPorts makes a namespace forward packets, and choose among equal routes by their addresses and ports, as a real router does.
+// Hash policy 1 would not do that on a veth, where it takes the random hash of the sender's socket.
+func RouteByPorts(t testing.TB, n *netns.Namespace) {
+	t.Helper()
+	const customHash, addressesProtocolAndPorts = "3", "0x37"
+	n.Sysctl(t, "net/ipv4/ip_forward", "1")
+	n.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
+	for _, family := range []string{"ipv4", "ipv6"} {
+		n.Sysctl(t, "net/"+family+"/fib_multipath_hash_fields", addressesProtocolAndPorts)
+		n.Sysctl(t, "net/"+family+"/fib_multipath_hash_policy", customHash)
+	}
 }
 
 // NewRouterIn creates a router in an existing namespace. It does not start the daemon.

@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 	"headgate/vip/conntrack"
 	"headgate/vip/drain"
 )
@@ -74,12 +75,7 @@ type host struct {
 
 func newLab(t *testing.T, opts options) *lab {
 	l := &lab{T: t, options: opts, router: netns.New(t), lans: map[int]*netns.LAN{}}
-	// Make the router forward packets, and include the ports in its ECMP hash, so that one client's flows spread over all hosts.
-	for _, key := range []string{
-		"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy",
-	} {
-		l.router.Sysctl(t, "net/"+key, "1")
-	}
+	viplab.RouteByPorts(t, l.router)
 	for _, key := range []string{"all/rp_filter", "default/rp_filter", "all/send_redirects", "default/send_redirects"} {
 		l.router.Sysctl(t, "net/ipv4/conf/"+key, "0")
 	}

@@ -1,8 +1,13 @@
 package rehash_test
 
 import (
+	"net"
 	"slices"
 	"testing"
+	"time"
+
+	"headgate/test/kit/product"
+	"headgate/vip/conntrack"
 )
 
 // Conntrack remembers a forwarded connection for two minutes after its end. That entry must not translate the packets of a newer
@@ -47,4 +52,27 @@ func TestReusedPortsOfAServiceDuringARestart(t *testing.T) {
 	l.start(restarting)
 	l.routeTo(restarting)
 	l.verifyFlows("after the restart", flows)
+}
+
+// The other host keeps its copy for some milliseconds after a reset. If the next connection from that client port had the same source
+// port, it would be taken for the old one, and lose its entries with it.
+func TestAClientThatReconnectsAtOnceAfterAReset(t *testing.T) {
+	t.Parallel()
+	const firstClientPort, perFamily = 20000, 8
+	l := newLab(t, options{hosts: 2, subnets: 1})
+	l.start(l.edges...)
+	l.routeTo(l.edges...)
+	flows := l.openFlows("tcp", servicePort, perFamily, firstClientPort)
+	for range 15 {
+		product.Until(l, "both hosts have the connections", func() bool {
+			return !slices.ContainsFunc(l.edges, func(h *host) bool { return l.countTracked(h, conntrack.Flow.IsOpen) < len(flows) })
+		})
+		for _, f := range flows {
+			l.must(f.Conn.(*net.TCPConn).SetLinger(0))
+			l.must(f.Close())
+		}
+		flows = l.openFlows("tcp", servicePort, perFamily, firstClientPort)
+		time.Sleep(100 * time.Millisecond) // The connections' age is the test's input. The reports of the resets arrive within it.
+		l.verifyFlows("after the reports of the resets", flows)
+	}
 }
