@@ -5,6 +5,7 @@ package conntrack
 import (
 	"encoding/binary"
 	"net/netip"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -57,11 +58,14 @@ const (
 
 // IsOpen reports whether data can still flow in at least one direction. A UDP flow is always open.
 func (f Flow) IsOpen() bool {
-	if f.State == 0 {
-		return true
-	}
-	return f.State >= Established && f.State <= closeWait // Established, or half-closed (finWait and closeWait)
+	return f.State == 0 || f.State == Established || f.IsHalfClosed()
 }
+
+// HalfClosedTimeout is how long a half-closed connection may be idle, as behind kube-proxy.
+const HalfClosedTimeout = time.Hour
+
+// IsHalfClosed reports whether just one side of a TCP connection has sent its FIN.
+func (f Flow) IsHalfClosed() bool { return f.State == finWait || f.State == closeWait }
 
 // IsClosed reports whether a TCP connection has ended in both directions. During the handshake, it is neither open nor closed.
 func (f Flow) IsClosed() bool { return f.State > closeWait && f.State != synSent2 }

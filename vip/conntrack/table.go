@@ -3,8 +3,8 @@ package conntrack
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -111,12 +111,6 @@ func (t *Table) request(messageType, flags uint16, k Key, onResponse func(nfnetl
 	}, onResponse)
 }
 
-// tupleKey returns the key of the packets that travel from one address to another. It works for either side of a flow and for either
-// direction. In the result, Client just means the source, and Service the destination.
-func tupleKey(protocol uint8, from, to netip.AddrPort) Key {
-	return Key{Protocol: protocol, Client: from, Service: to}
-}
-
 // encodeTCPFlag returns an attribute that sets one of the kernel's flags for a TCP entry, and leaves the other flags unchanged.
 func encodeTCPFlag(attributeType uint16, flag byte) nfnetlink.Attributes {
 	mask := flag
@@ -139,7 +133,7 @@ func (t *Table) Add(f Flow) error {
 		status |= assured
 	}
 	// The reply tuple is given as the plain reverse of the original. The kernel then rewrites it according to the two NAT attributes.
-	reply := tupleKey(f.Protocol, f.Service, f.Client)
+	reply := Key{Protocol: f.Protocol, Client: f.Service, Service: f.Client}
 	return t.request(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil,
 		reply.encodeTuple(ctaReply),
 		encodeNAT(ctaDestinationNAT, f.Backend),
@@ -148,39 +142,6 @@ func (t *Table) Add(f Flow) error {
 		encodeUint32(ctaTimeout, f.TimeoutSeconds),
 		encodeUint32(ctaMark, Mark|Active),
 		tcp)
-}
-
-// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, except for "transit" entries.
-//
-// A transit entry tracks packets that pass through this host without NAT, because another host translates them. For example, a client on
-// this host connects to a Service address that another host serves. If a copy replaced that entry, both hosts would translate the packets.
-// So Put does nothing in that case.
-func (t *Table) Put(f Flow) error {
-	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
-		return err
-	}
-	clientSide, found := t.Find(f.Key)
-	if clientSide.isTransit(f.Key) {
-		return nil
-	}
-	isOurs := found && clientSide.HasHeadgateMark
-	sameNAT := clientSide.Backend == f.Backend && clientSide.Source == f.Source
-	udpOrEstablished := clientSide.State == 0 || clientSide.State == Established
-	if isOurs && sameNAT && udpOrEstablished {
-		if err := t.Renew(f); err == nil {
-			return nil
-		}
-	}
-	// Look for a transit entry on the backend's side. The flow may pass through this host after another host has translated it.
-	toBackend := tupleKey(f.Protocol, f.Source, f.Backend)
-	backendSide, _ := t.Find(toBackend)
-	if backendSide.isTransit(toBackend) {
-		return nil
-	}
-	// Remove the conflicting entries of both sides, and try again. An entry conflicts on the backend's side if it expects the same replies, so
-	// it is found by the tuple of those replies.
-	fromBackend := tupleKey(f.Protocol, f.Backend, f.Source)
-	return errors.Join(t.Delete(f.Key), t.Delete(fromBackend), t.Add(f))
 }
 
 func (t *Table) Renew(f Flow) error {
@@ -199,22 +160,21 @@ func (t *Table) AssureCopy(k Key) error {
 // closes it. f must be the entry as Find has returned it.
 func (t *Table) RecordFIN(f Flow) error {
 	if f.State == Established {
-		return t.setClosingState(f.Key, closeWait)
+		return t.setClosingState(f.Key, closeWait, HalfClosedTimeout)
 	}
 	return t.RecordClose(f)
 }
 
 // RecordClose moves a TCP entry to TIME_WAIT. The entry still translates late packets, and a new SYN replaces it.
-func (t *Table) RecordClose(f Flow) error { return t.setClosingState(f.Key, TimeWait) }
+func (t *Table) RecordClose(f Flow) error { return t.setClosingState(f.Key, TimeWait, 2*time.Minute) }
 
-func (t *Table) setClosingState(k Key, state byte) error {
+func (t *Table) setClosingState(k Key, state byte, timeout time.Duration) error {
 	const closeInitiated = 0x04 // IP_CT_TCP_FLAG_CLOSE_INIT
-	const timeoutSeconds = 120
 	tcp := nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, state),
 		encodeTCPFlag(tcpFlagsOriginal, closeInitiated))
 	return t.request(msgNew, noFlags, k, nil,
 		nfnetlink.Nested(ctaProtoInfo, tcp),
-		encodeUint32(ctaTimeout, timeoutSeconds),
+		encodeUint32(ctaTimeout, uint32(timeout/time.Second)),
 		encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active)) // the mask limits the new value 0 to the bit Active
 }
 
@@ -223,24 +183,8 @@ func (t *Table) Retire(k Key) error {
 	return t.request(msgNew, noFlags, k, nil, encodeUint32(ctaMark, Retired), encodeUint32(ctaMarkMask, Retired|Active))
 }
 
-// DeleteCopy deletes an entry only if it has headgate's mark, as the entries from Put do.
-func (t *Table) DeleteCopy(k Key) error {
-	if old, found := t.Find(k); !found || !old.HasHeadgateMark {
-		return nil
-	}
-	return t.Delete(k)
-}
-
 // Find returns the entry whose original or reply tuple equals k.
 func (t *Table) Find(k Key) (f Flow, found bool) {
 	err := t.request(msgGet, noFlags, k, func(m nfnetlink.Message) { f = decodeFlow(m) })
 	return f, err == nil
-}
-
-// isTransit reports whether f, the result of Find(k), tracks packets that this host passes on without translating them. That happens if the
-// client or the backend is on this host, or is routed through it. Such an entry lacks headgate's mark.
-func (f Flow) isTransit(k Key) bool {
-	// Find also matches an entry by its reply direction, and returns the zero Flow if nothing matches. Neither counts as a transit entry.
-	matchedOriginalDirection := f.Key == k
-	return matchedOriginalDirection && !f.HasHeadgateMark
 }

@@ -36,7 +36,7 @@ func TestDeleteFuncSparesAnEntryThatChangedAfterTheListing(t *testing.T) {
 	}{
 		{"unchanged", func(*Table) error { return nil }, false},
 		{"expired", func(other *Table) error { return other.Delete(listed.Key) }, false},
-		{"client port reused", func(other *Table) error { return other.Put(successor) }, true},
+		{"client port reused", func(other *Table) error { return errors.Join(other.Delete(listed.Key), other.Add(successor)) }, true},
 		{"mark gone", func(other *Table) error {
 			return other.request(msgNew, noFlags, listed.Key, nil, encodeUint32(ctaMark, 0))
 		}, true},

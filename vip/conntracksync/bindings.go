@@ -48,10 +48,10 @@ func (rep *Replicator) copyBindings(ctx context.Context) {
 		if err != nil {
 			rep.Log.Debug("session affinity is not copied completely", "err", err)
 		}
-		var records []byte
-		records, sent = rep.changedBindings(bindings, received, sent, began)
-		if len(records) > 0 {
-			rep.eachLink(func(l *link) { l.send(records) })
+		var changed []conntrack.Flow
+		changed, sent = rep.changedBindings(bindings, received, sent, began)
+		for _, b := range changed {
+			rep.broadcast(opBind, b)
 		}
 
 		// Base the pause on the shorter of the last two rounds, because a single round may have been slow only for lack of CPU time.
@@ -61,11 +61,11 @@ func (rep *Replicator) copyBindings(ctx context.Context) {
 	}
 }
 
-// changedBindings compares the kernel's bindings with previouslySent, which is what the other hosts know. It returns the records to send,
+// changedBindings compares the kernel's bindings with previouslySent, which is what the other hosts know. It returns the bindings to send,
 // and what the other hosts will know afterwards. received holds the bindings that other hosts have sent in this round.
 func (rep *Replicator) changedBindings(inKernel []conntrack.Flow, received map[conntrack.Key]netip.AddrPort,
 	previouslySent map[conntrack.Key]sentBinding, now time.Time,
-) (records []byte, nowSent map[conntrack.Key]sentBinding) {
+) (changed []conntrack.Flow, nowSent map[conntrack.Key]sentBinding) {
 	nowSent = make(map[conntrack.Key]sentBinding, len(inKernel))
 	for _, b := range inKernel {
 		known := previouslySent[b.Key]
@@ -81,17 +81,17 @@ func (rep *Replicator) changedBindings(inKernel []conntrack.Flow, received map[c
 			known = current
 		case known.backend != b.Backend || wasExtended:
 			known = current
-			records = appendRecord(records, opBind, b)
+			changed = append(changed, b)
 		}
 		nowSent[b.Key] = known
 	}
-	return records, nowSent
+	return changed, nowSent
 }
 
 // A binding is accepted only from the owner of the service's address, unless the address is spread or its owner is not known yet, as right
 // after a start.
 func (r *receiver) queueBinding(b conntrack.Flow) {
-	sender := r.senderHost
+	sender := r.from.host
 	owner, _ := r.Edge.Owner(b.Service.Addr())
 	senderIsNotOwner := owner != sender && owner != ""
 	if senderIsNotOwner && !r.IsSpread(b.Service.Addr()) {

@@ -4,7 +4,7 @@
 //
 // A VIP usually has one owner, which sends its flows to all other hosts. A "spread" VIP is served by all hosts at once, and each host sends
 // its flows to all others. Two hosts must then not choose the same NAT source port. So each port is assigned to one host, which is called
-// the port's home.
+// the port's home. docs/design/copies.md states the rules.
 package conntracksync
 
 import (
@@ -12,7 +12,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -66,11 +65,12 @@ type Config struct {
 // Replicator sends this host's flows to the other hosts, and receives their flows. Its methods are safe for concurrent use.
 type Replicator struct {
 	Config
+	system system
 
 	// These channels wake up the sender.
-	flush     chan struct{} // the new flows, which normally wait for a moment, should be sent at once
-	tookOver  chan struct{} // this host has become the owner of a VIP
-	connected chan struct{} // a link is up; its host needs all flows
+	flush       chan struct{} // the new flows, which normally wait for a moment, should be sent at once
+	tookOver    chan struct{} // this host has become the owner of a VIP
+	linkChanged chan struct{} // a link has a new connection
 
 	sentFlows      atomic.Int64  // the open flows of owned VIPs that have been sent
 	refused        atomic.Uint64 // the received flows that this host's kernel has refused
@@ -78,15 +78,15 @@ type Replicator struct {
 	resendBindings atomic.Bool   // all session affinity bindings must be sent again
 	rehashed       atomic.Bool   // a purge is due
 	spreadFlows    spreadRegistry
-	history        history
-	stalls         stallWatch
-	createdAt      time.Time
+	// snapshotsAwaited counts the incoming connections whose first snapshot has not ended.
+	snapshotsAwaited atomic.Int32
+	// tableMu is held between reading an entry and acting on it, because several hosts can report on one connection at the same moment.
+	// It is taken before mu.
+	tableMu sync.Mutex
 
 	mu              sync.Mutex                       // guards the fields below
-	links           map[string]*link                 // outgoing connections, by host name
-	newestReceivers map[string]*receiver             // the latest incoming connection of each host
+	links           map[string]*link                 // by host name
 	pendingBindings map[conntrack.Key]netip.AddrPort // received, but not yet written to the kernel
-	corrections     []conntrack.Flow                 // open connections that another host has reported as ended
 }
 
 // New returns a Replicator, which does nothing until Run is called.
@@ -98,8 +98,8 @@ func New(c Config) *Replicator {
 		c.IsSpread = func(netip.Addr) bool { return false }
 	}
 	return &Replicator{
-		Config: c, flush: make(chan struct{}, 1), tookOver: make(chan struct{}, 1), connected: make(chan struct{}, 1), links: map[string]*link{},
-		newestReceivers: map[string]*receiver{}, createdAt: time.Now(),
+		Config: c, system: linux{}, links: map[string]*link{}, spreadFlows: spreadRegistry{flows: map[conntrack.Key]registration{}},
+		flush: make(chan struct{}, 1), tookOver: make(chan struct{}, 1), linkChanged: make(chan struct{}, 1),
 	}
 }
 
@@ -118,9 +118,7 @@ func (rep *Replicator) NotifyRehash() {
 
 // HasCopiedTo reports whether a host has acknowledged a snapshot of this host's flows, or there are no flows.
 func (rep *Replicator) HasCopiedTo(host string) bool {
-	hasCopied := rep.sentFlows.Load() == 0
-	rep.eachLink(func(l *link) { hasCopied = hasCopied || (l.host == host && l.status().InSync) })
-	return hasCopied
+	return rep.sentFlows.Load() == 0 || rep.anyLink(func(l *link) bool { return l.host == host && l.inSync })
 }
 
 // Status describes the state of the replication.
@@ -144,32 +142,56 @@ type HostStatus struct {
 func (rep *Replicator) Status() Status {
 	flows := rep.sentFlows.Load() + rep.spreadFlows.homeFlows.Load()
 	s := Status{Flows: flows, Refused: rep.refused.Load(), Overruns: rep.overruns.Load()}
-	rep.eachLink(func(l *link) { s.Hosts = append(s.Hosts, l.status()) })
+	rep.eachLink(func(l *link) {
+		if l.isPresent {
+			s.Hosts = append(s.Hosts, l.status())
+		}
+	})
 	slices.SortFunc(s.Hosts, func(a, b HostStatus) int { return cmp.Compare(a.Host, b.Host) })
 	return s
 }
 
+// eachLink holds each link's lock during its call.
 func (rep *Replicator) eachLink(do func(*link)) {
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
 	for _, l := range rep.links {
-		do(l)
+		l.withLock(func() { do(l) })
 	}
+}
+
+func (rep *Replicator) anyLink(matches func(*link) bool) (found bool) {
+	rep.eachLink(func(l *link) { found = found || matches(l) })
+	return found
+}
+
+func (rep *Replicator) broadcast(op byte, f conntrack.Flow) {
+	rep.eachLink(func(l *link) {
+		if op == opOpened || op == opEnded {
+			l.remember(op, f)
+		}
+		l.send(op, f)
+	})
 }
 
 // Run replicates flows until ctx is canceled, and may then be called again. It returns an error only if it cannot start.
 func (rep *Replicator) Run(ctx context.Context) error {
-	table, err := conntrack.Open()
+	table, err := rep.system.openTable()
 	if err != nil {
 		return err
 	}
 	defer table.Close()
-	events, err := conntrack.Watch()
+	listings, err := rep.system.openTable()
+	if err != nil {
+		return err
+	}
+	defer listings.Close()
+	events, err := rep.system.watch()
 	if err != nil {
 		return err
 	}
 	defer events.Close()
-	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", rep.Listen.String())
+	listener, err := rep.system.listen(ctx, rep.Listen)
 	if err != nil {
 		return fmt.Errorf("%w: write another vip.flowPort on all hosts", err)
 	}
@@ -177,50 +199,45 @@ func (rep *Replicator) Run(ctx context.Context) error {
 	networkCtx, closeConnections := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	running.Go(func() { rep.acceptConnections(networkCtx, listener) })
-	running.Go(func() { rep.maintainLinks(networkCtx) })
 	running.Go(func() { rep.copyBindings(ctx) })
-	newSender(rep, table, events).run(ctx)
+	newSender(rep, table, listings, events, func() { rep.reconcileLinks(networkCtx, &running) }).run(ctx)
 	retry.Sleep(networkCtx, retryInterval) // give the last records time to be transmitted
 	closeConnections()
 	running.Wait()
 	rep.sentFlows.Store(0)
-	return nil
-}
-
-func (rep *Replicator) maintainLinks(ctx context.Context) {
-	var running sync.WaitGroup
-	defer running.Wait()
-	for {
-		rep.stalls.observe(time.Now())
-		rep.reconcileLinks(ctx, &running)
-		if !retry.Sleep(ctx, retryInterval) {
-			break
-		}
-	}
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
 	clear(rep.links)
+	return nil
 }
 
 func (rep *Replicator) reconcileLinks(ctx context.Context, running *sync.WaitGroup) {
 	members := rep.Edge.Members()
+	rep.eachLink(func(l *link) {
+		address, isPresent := members[l.host]
+		if isPresent {
+			l.noteArrival()
+		} else {
+			l.noteAbsence()
+		}
+		hasOutlivedItsCopies := !isPresent && time.Since(l.changedAt) > spreadLifetime
+		if hasOutlivedItsCopies || (isPresent && address != l.address.Addr()) {
+			l.stop()
+			delete(rep.links, l.host)
+		}
+	})
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
-	for host, l := range rep.links {
-		if members[host] != l.address.Addr() { // A host that is gone has the zero address.
-			l.stop()
-			delete(rep.links, host)
-		}
-	}
 	for host, address := range members {
 		if rep.links[host] != nil {
 			continue
 		}
 		linkCtx, stop := context.WithCancel(ctx)
 		l := &link{
-			Config: rep.Config, host: host, address: netip.AddrPortFrom(address, rep.Listen.Port()), stop: stop,
-			wake: make(chan struct{}, 1), connected: rep.connected, history: &rep.history, lastAck: time.Now(),
+			Replicator: rep, host: host, address: netip.AddrPortFrom(address, rep.Listen.Port()), stop: stop,
+			hasBatch: make(chan struct{}, 1), appeared: make(chan struct{}, 1),
 		}
+		l.noteArrival()
 		rep.links[host] = l
 		running.Go(func() { l.run(linkCtx) })
 	}

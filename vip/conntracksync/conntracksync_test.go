@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/test/kit/netns"
 	"headgate/vip/conntrack"
 )
 
@@ -78,21 +77,11 @@ func (e fixedOwner) IgnoresCopy(f conntrack.Flow) bool { return f.Backend == e.r
 func (fixedOwner) Owner(netip.Addr) (host string, forwardedByThisHost bool) { return "owner", false }
 
 // In this test, two hosts send records for one service address. Both may add flows, but only the address's owner may replace or delete
-// them.
+// them without an event.
 func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
-	netns.Require(t)
-	var table *conntrack.Table
-	err := netns.New(t).Do(func() (err error) {
-		table, err = conntrack.Open()
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer table.Close()
-	replicator := New(Config{Edge: fixedOwner{}})
-	owner := &receiver{Replicator: replicator, senderHost: "owner", table: table}
-	other := &receiver{Replicator: replicator, senderHost: "other", table: table}
+	l := newSweepLab(t)
+	l.sender.Edge = fixedOwner{}
+	table, owner, other := l.sender.table, l.receiverFrom("owner"), l.receiverFrom("other")
 	address := func(host byte, port uint16) netip.AddrPort {
 		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), port)
 	}
@@ -116,6 +105,11 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 		// A snapshot removes the flows that it does not list.
 		{from: owner, ops: []byte{opCover, opPut, opEnd}, flow: testFlow{3, 7}, want: []testFlow{{3, 7}}},
 		{from: owner, ops: []byte{opDelete, opDelete, unknownOp}, flow: testFlow{3, 7}, want: nil},
+		// An event is valid from any host, and an end applies to its own connection only.
+		{from: other, ops: []byte{opOpened}, flow: testFlow{1, 5}, want: []testFlow{{1, 5}}},
+		{from: other, ops: []byte{opOpened}, flow: testFlow{2, 5}, want: []testFlow{{2, 5}}},
+		{from: owner, ops: []byte{opEnded, opDelete}, flow: testFlow{2, 6}, want: []testFlow{{2, 5}}},
+		{from: other, ops: []byte{opEnded}, flow: testFlow{2, 5}, want: nil},
 	} {
 		// The service has the address 192.0.2.100, which is also the source address towards the backend.
 		f := conntrack.Flow{
@@ -123,11 +117,7 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 			Backend: address(step.flow.backend, 8080), Source: address(100, 20000), TimeoutSeconds: 3600,
 		}
 		for _, op := range step.ops {
-			record := [recordBytes]byte(appendRecord(nil, op, f))
-			parsedOp, parsedFlow := parseRecord(&record)
-			if err := step.from.applyRecord(parsedOp, parsedFlow); err != nil {
-				t.Fatalf("step %d: %v", i, err)
-			}
+			l.deliver(step.from, appendRecord(nil, op, f))
 		}
 		var got []testFlow
 		err := table.List(conntrack.Mark, func(f conntrack.Flow) {
@@ -137,5 +127,22 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 		if err != nil || !slices.Equal(got, step.want) {
 			t.Fatalf("step %d: got %v (%v), want %v", i, got, err, step.want)
 		}
+	}
+}
+
+// Hosts of 0.7 and older send no events, so their copies must get past the owner's entries in TIME_WAIT too.
+func TestAnyHostReplacesAnotherClosedConnection(t *testing.T) {
+	l := newSweepLab(t)
+	table, closed, rival := l.sender.table, flowFrom(1), flowFrom(2)
+	rival.Source = closed.Source
+	l.must(errors.Join(table.Add(closed), table.RecordClose(closed)))
+	r := l.receiverFrom("other")
+	l.deliver(r, appendRecord(nil, opPut, closed))
+	if local, _ := table.Find(closed.Key); !local.IsClosed() {
+		t.Errorf("a stale copy has reopened the connection: %+v", local)
+	}
+	l.deliver(r, appendRecord(nil, opPut, rival))
+	if _, found := findConnection(table, rival); !found {
+		t.Error("the closed connection has kept the copy out")
 	}
 }

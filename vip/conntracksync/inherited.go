@@ -6,12 +6,15 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"headgate/vip/conntrack"
 )
 
 // inheritedFlows keeps the TCP connections that have survived a move from expiring early. The kernel cannot follow their windows, because
 // it has missed their handshake or some of their data. So it ignores their acknowledgments, and each packet leaves the entry with
-// unacknowledgedTimeout. Such an entry gets the usual timeout once the connection is idle.
+// unacknowledgedTimeout. Such an entry gets the usual timeout once the connection is idle. A half-closed one gets the long timeout
+// that the rules give only to entries whose SYN they have seen.
 //
 // Other entries keep their short timeout, which removes the connections of clients that have vanished.
 type inheritedFlows struct {
@@ -20,16 +23,15 @@ type inheritedFlows struct {
 	takeoverUntil time.Time
 	// expiries has, for each flow, when its long timeout ends, or zero. An entry that expires at that time has been idle throughout.
 	expiries, visited map[conntrack.Key]time.Time
-	toRenew           []conntrack.Flow
 }
 
 func (i *inheritedFlows) noteTakeover(until time.Time) { i.takeoverUntil = until }
 
-// visit must be called for each open flow of a sweep. It returns the flow with the timeout that it will have after endSweep.
-func (i *inheritedFlows) visit(f conntrack.Flow, now time.Time) conntrack.Flow {
+// visit must be called for each open flow of a sweep. It returns the timeout that the entry needs, or zero if it needs no renewal.
+func (i *inheritedFlows) visit(f conntrack.Flow, now time.Time) (renewal time.Duration) {
 	longExpiry, isInherited := i.expiries[f.Key]
-	if f.State != conntrack.Established || (!isInherited && i.takeoverUntil.IsZero()) {
-		return f
+	if f.Protocol != unix.IPPROTO_TCP || (!isInherited && i.takeoverUntil.IsZero()) {
+		return 0
 	}
 	expiry := now.Add(timeoutOf(f))
 	hasSeenPacket := expiry.Sub(longExpiry).Abs() > sweepInterval
@@ -37,25 +39,22 @@ func (i *inheritedFlows) visit(f conntrack.Flow, now time.Time) conntrack.Flow {
 	case timeoutOf(f) > unacknowledgedTimeout:
 		longExpiry = expiry
 	case timeoutOf(f) <= idleForAMinute && hasSeenPacket:
-		f = withTimeout(f, max(timeoutOf(f), i.idleTimeout()))
-		longExpiry = now.Add(timeoutOf(f))
-		i.toRenew = append(i.toRenew, f)
+		renewal = conntrack.HalfClosedTimeout
+		if f.State == conntrack.Established {
+			renewal = max(timeoutOf(f), i.idleTimeout())
+		}
+		longExpiry = now.Add(renewal)
 	}
 	if i.visited == nil {
 		i.visited = make(map[conntrack.Key]time.Time, len(i.expiries))
 	}
 	i.visited[f.Key] = longExpiry
-	return f
+	return renewal
 }
 
-// endSweep renews the entries, which is impossible during a listing, and forgets the flows that the sweep has not visited.
-func (i *inheritedFlows) endSweep(table *conntrack.Table, now time.Time) {
-	for _, f := range i.toRenew {
-		if current, found := table.Find(f.Key); found && current.State == conntrack.Established {
-			_ = table.Renew(f) // fails if the connection has just ended
-		}
-	}
-	i.expiries, i.visited, i.toRenew = i.visited, nil, nil
+// endSweep forgets the flows that the sweep has not visited.
+func (i *inheritedFlows) endSweep(now time.Time) {
+	i.expiries, i.visited = i.visited, nil
 	if !now.Before(i.takeoverUntil) {
 		i.takeoverUntil = time.Time{}
 	}

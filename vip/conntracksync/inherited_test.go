@@ -23,7 +23,7 @@ func (l *sweepLab) sweepAt(after time.Duration, f conntrack.Flow, left time.Dura
 	l.Helper()
 	l.now = l.now.Add(after)
 	l.must(l.sender.table.Renew(withTimeout(f, left)))
-	l.sender.sweepIfDue(l.now)
+	l.sender.advanceSweep(l.now)
 	current, _ := l.sender.table.Find(f.Key)
 	return timeoutOf(current)
 }
@@ -53,6 +53,18 @@ func TestOnlyAnIdleInheritedConnectionOfTheOwnerIsRenewed(t *testing.T) {
 				t.Errorf("the entry has %s left; want it renewed: %t", left, c.wantRenewed)
 			}
 		})
+	}
+}
+
+func TestAnInheritedHalfClosedConnectionGetsTheLongTimeout(t *testing.T) {
+	l := newTakeoverLab(t)
+	f, _ := l.sender.table.Find(flowFrom(1).Key)
+	l.must(l.sender.table.RecordFIN(f))
+	if left := l.sweepAt(sweepInterval, f, time.Minute); left < conntrack.HalfClosedTimeout-timeoutTolerance {
+		t.Fatalf("the entry has %s left, want it renewed", left)
+	}
+	if left := l.sweepAt(conntrack.HalfClosedTimeout-time.Minute, f, time.Minute); left > time.Minute {
+		t.Errorf("the entry has %s left after its idle time, want it to expire", left)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 	"headgate/vip/conntrack"
 )
@@ -21,30 +20,49 @@ const (
 	retryInterval = 100 * time.Millisecond
 	pingInterval  = time.Second
 	idleTimeout   = 5 * time.Second
-	// maxQueueBytes limits the backlog for a slow host. Beyond it, the link reconnects, and starts over with a snapshot of all flows.
-	maxQueueBytes = 64 << 20
+	// maxUnsentBytes limits the buffer for a slow host. Beyond it, the link reconnects, and starts over with a snapshot of all flows.
+	maxUnsentBytes = 64 << 20
 )
 
-// link is the outgoing TLS connection over which conntrack entries are replicated to one other host. It reconnects after errors. Each
-// new connection needs a snapshot of all flows, and afterwards carries the changes.
-type link struct {
-	Config
-	host      string
-	address   netip.AddrPort
-	stop      func()
-	wake      chan struct{}   // capacity 1; signals that queue has data
-	connected chan<- struct{} // wakes the goroutine that sends the flows, after needsSnapshot has been set
-	history   *history
+var (
+	errAbsent  = errors.New("it sends no heartbeats")
+	errPaused  = errors.New("this process was paused")
+	errTooSlow = errors.New("it takes the copies too slowly")
+)
 
-	mu              sync.Mutex  // guards the fields below
-	abortConnection func(error) // closes the connection; nil while disconnected
-	needsSnapshot   bool        // the connection is new, and the other host must be sent all flows
-	hasSnapshot     bool        // the sender has begun this connection's first snapshot
-	isOldRelease    bool        // the other host does not catch up on missed events
-	inSync          bool        // the other host has acknowledged a snapshot
-	queue           []byte
-	lastAck         time.Time
-	err             error
+// link sends records to one other host over TLS, and reconnects after errors. It outlasts that host's absence. Each connection begins with
+// a replay of the backlog, and needs a snapshot.
+//
+// Records are sent in numbered batches. Each batch ends with an opPing, which the other host acknowledges.
+type link struct {
+	*Replicator
+	host     string
+	address  netip.AddrPort
+	stop     func()
+	hasBatch chan struct{} // wakes the writer
+	appeared chan struct{} // ends the wait before the next attempt to connect
+
+	mu        sync.Mutex // guards the fields below
+	isPresent bool       // the host is a live member of the group
+	changedAt time.Time  // when the host last appeared, vanished, or accepted a connection
+	heardAt   time.Time  // when the host's own link last ended a batch
+	backlog   backlog
+	lastAck   time.Time
+	err       error
+	connection
+}
+
+// connection is the part of a link that begins anew with each attempt to connect.
+type connection struct {
+	abort         func(error) // nil between attempts
+	isConnected   bool
+	needsSnapshot bool // the host has accepted the connection, and its first snapshot has yet to begin
+	hasSnapshot   bool // the first snapshot has begun
+	inSync        bool // the host has acknowledged a snapshot
+	unsent        []byte
+	pingAt        time.Time // the latest end of the open batch
+	// These are the numbers of the open batch, of the first unacknowledged one, and of the one after the latest portion of a sweep.
+	batch, unacknowledged, afterPortion uint64
 }
 
 func (l *link) withLock(do func()) {
@@ -54,148 +72,171 @@ func (l *link) withLock(do func()) {
 }
 
 // status reports an error only if the host has acknowledged nothing for idleTimeout, so that a quick reconnect goes unnoticed.
-func (l *link) status() (s HostStatus) {
-	l.withLock(func() {
-		s = HostStatus{Host: l.host, InSync: l.inSync}
-		if l.err != nil && time.Since(l.lastAck) > idleTimeout {
-			s.Error = l.err.Error()
-		}
-	})
+// The caller holds l.mu, as for all methods up to run.
+func (l *link) status() HostStatus {
+	s := HostStatus{Host: l.host, InSync: l.inSync}
+	if l.err != nil && time.Since(l.lastAck) > idleTimeout {
+		s.Error = l.err.Error()
+	}
 	return s
 }
 
-// send drops records while the link is disconnected, because the next connection gets a snapshot.
-func (l *link) send(records []byte) {
-	l.withLock(func() {
-		switch {
-		case l.abortConnection == nil:
-		case len(l.queue) > maxQueueBytes:
-			l.abortConnection(errors.New("it takes the copies too slowly"))
-		default:
-			l.queue = append(l.queue, records...)
-			wakeup.Send(l.wake)
-		}
-	})
-}
-
-// sendSnapshot skips a connection that waits for its own first snapshot. Both sides take the first opEnd to mean that nothing is missing.
-func (l *link) sendSnapshot(records []byte) {
-	var isReady bool
-	l.withLock(func() { isReady = l.hasSnapshot })
-	if isReady {
-		l.send(records)
+func (l *link) noteArrival() {
+	if !l.isPresent {
+		l.isPresent, l.changedAt, l.lastAck = true, time.Now(), time.Now()
+		wakeup.Send(l.appeared)
 	}
 }
 
-func (l *link) sendMissedEvents(records []byte) {
-	var isOldRelease bool
-	l.withLock(func() { isOldRelease = l.isOldRelease })
-	if !isOldRelease && len(records) > 0 {
-		l.send(records)
+func (l *link) noteAbsence() {
+	if l.isPresent {
+		l.isPresent, l.changedAt = false, time.Now()
+		l.disconnect(errAbsent) // After a cut, a new connection is faster than TCP's retransmission.
 	}
 }
 
-// restart ends the connection, so that the next one asks for a snapshot again.
-func (l *link) restart(cause error) {
-	l.withLock(func() {
-		if l.abortConnection != nil {
-			l.abortConnection(cause)
-		}
-	})
+func (l *link) disconnect(cause error) {
+	if l.abort != nil {
+		l.abort(cause)
+		l.isConnected = false
+	}
+}
+
+// awaitsReplay reports whether the host may still have events that this host has missed. Its replay precedes the end of its first batch.
+func (l *link) awaitsReplay() bool {
+	return l.isPresent && l.heardAt.Before(l.changedAt) && time.Since(l.changedAt) < idleTimeout
+}
+
+// remember must precede the event's send, so that a connection which begins in between does not miss it.
+func (l *link) remember(op byte, f conntrack.Flow) {
+	if overflows := l.backlog.add(op, f, l.batch); overflows {
+		l.Log.Info("a host has missed too many connections, so it may keep some that have ended until they expire", "peer", l.host)
+	}
+}
+
+func (l *link) send(op byte, f conntrack.Flow) {
+	if len(l.unsent) > maxUnsentBytes {
+		l.disconnect(errTooSlow)
+	} else if l.isConnected {
+		l.unsent, l.pingAt = appendRecord(l.unsent, op, f), time.Time{}
+	}
+}
+
+func (l *link) endBatch() {
+	if now := time.Now(); l.isConnected && !now.Before(l.pingAt) {
+		l.send(opPing, conntrack.Flow{})
+		l.batch, l.pingAt = l.batch+1, now.Add(pingInterval)
+		wakeup.Send(l.hasBatch)
+	}
 }
 
 func (l *link) run(ctx context.Context) {
-	for {
+	for ctx.Err() == nil {
 		err := l.runConnection(ctx)
-		wait := retryInterval
+		var retry <-chan time.Time
 		l.withLock(func() {
-			if l.inSync {
-				l.history.noteLoss(l.host, time.Now().Add(-retryInterval)) // The members are checked only that often.
-			} else if l.hasSnapshot {
-				l.history.noteFailedReturn(l.host)
+			if hasReplayed := l.unacknowledged > 0; hasReplayed {
+				l.backlog.lostAt = time.Now()
 			}
-			l.abortConnection = nil
-			l.queue = nil
-			l.needsSnapshot, l.hasSnapshot = false, false
-			l.inSync = false
-			l.err = err
+			l.backlog.keepAllForReplay()
+			l.connection, l.err = connection{}, err
+			if l.status().Error != "" && l.isPresent {
+				retry = time.After(time.Second)
+			} else if l.isPresent {
+				retry = time.After(retryInterval)
+			}
 		})
-		if l.status().Error != "" {
-			wait = time.Second
-		}
-		if !retry.Sleep(ctx, wait) {
-			return
+		select {
+		case <-ctx.Done():
+		case <-l.appeared:
+		case <-retry:
 		}
 	}
 }
 
 func (l *link) runConnection(ctx context.Context) error {
-	config, err := newTLSConfig(l.Edge.Keys())
-	if err != nil {
-		return err
-	}
-	dialer := tls.Dialer{Config: config, NetDialer: &net.Dialer{Timeout: idleTimeout, LocalAddr: &net.TCPAddr{IP: l.Listen.Addr().AsSlice()}}}
-	conn, err := dialer.DialContext(ctx, "tcp", l.address.String())
-	if err != nil {
-		return err
-	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	tlsConn, _ := conn.(*tls.Conn) // A tls.Dialer returns no other type.
-	l.withLock(func() { l.abortConnection, l.isOldRelease = abort, isToOldRelease(tlsConn) })
+	l.withLock(func() {
+		if l.abort = abort; !l.isPresent {
+			abort(errAbsent)
+		}
+	})
+	conn, err := l.dial(ctx)
+	if err != nil {
+		return err
+	}
+	l.withLock(func() { l.isConnected, l.unsent = ctx.Err() == nil, l.backlog.replay() })
+	wakeup.Send(l.linkChanged)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return l.writeRecords(ctx, conn) })
 	g.Go(func() error { return l.readAcks(conn) })
 	<-ctx.Done()
-	_ = conn.Close() // unblocks the reader and the writer
-	_ = g.Wait()     // the first error is also the context's cause
+	_ = conn.NetConn().Close() // unblocks the reader and the writer
+	_ = g.Wait()               // the first error is also the context's cause
 	return context.Cause(ctx)
 }
 
-// writeRecords starts with a ping, to get the first acknowledgement.
-func (l *link) writeRecords(ctx context.Context, conn net.Conn) error {
-	ticker := time.NewTicker(pingInterval)
-	defer ticker.Stop()
-	ping := appendRecord(nil, opPing, conntrack.Flow{})
-	records := ping
+func (l *link) dial(ctx context.Context) (*tls.Conn, error) {
+	config, err := newTLSConfig(l.Edge.Keys())
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
+	defer cancel()
+	tcpConn, err := l.system.dial(ctx, l.Listen.Addr(), l.address)
+	if err != nil {
+		return nil, err
+	}
+	conn := tls.Client(tcpConn, config)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		_ = tcpConn.Close() // no record was written
+		return nil, err
+	}
+	return conn, nil
+}
+
+func (l *link) writeRecords(ctx context.Context, conn *tls.Conn) error {
+	isOldRelease := conn.ConnectionState().NegotiatedProtocol != currentProtocol
 	for {
-		if _, err := conn.Write(records); err != nil {
-			return err
-		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-ticker.C:
-			records = ping
-		case <-l.wake:
-			l.withLock(func() { records, l.queue = l.queue, nil })
+		case <-l.hasBatch:
+		}
+		var records []byte
+		l.withLock(func() { records, l.unsent = l.unsent, nil })
+		if isOldRelease {
+			convertToOldProtocol(records)
+		}
+		if _, err := conn.Write(records); err != nil {
+			return err
 		}
 	}
 }
 
-// readAcks reads the other host's acknowledgements, of one byte each. It requests the snapshot only after the first of them, because a
-// TLS 1.3 client cannot tell earlier whether the server has accepted its certificate.
+// readAcks requests the snapshot only after the first acknowledgement, because a TLS 1.3 client cannot tell earlier whether the server has
+// accepted its certificate.
 func (l *link) readAcks(conn net.Conn) error {
 	var ack [1]byte
-	for first := true; ; first = false {
+	for isFirst := true; ; isFirst = false {
 		_ = conn.SetReadDeadline(time.Now().Add(idleTimeout)) // on a closed connection, the read below fails too
 		if _, err := io.ReadFull(conn, ack[:]); err != nil {
 			return err
 		}
 		l.withLock(func() {
 			l.lastAck = time.Now()
-			if first {
-				l.needsSnapshot = true
+			if isFirst { // The other host may be waiting for the end of a batch too, hence the early ping.
+				l.needsSnapshot, l.changedAt, l.pingAt = true, l.lastAck, time.Time{}
+				wakeup.Send(l.linkChanged)
 			}
-			if ack[0] == opEnd { // An acknowledgement echoes a record's operation, and opEnd is the last record of a snapshot.
+			switch ack[0] {
+			case opPing:
+				l.backlog.dropUpTo(l.unacknowledged)
+				l.unacknowledged++
+			case opEnd:
 				l.inSync = true
 			}
-			if l.inSync {
-				l.history.noteAck(l.host, l.lastAck)
-			}
 		})
-		if first {
-			wakeup.Send(l.connected)
-		}
 	}
 }

@@ -10,26 +10,18 @@ import (
 // If one of its packets then arrived here, the old entry would translate it, and the connection would hang or be reset.
 
 // purgeIfDue deletes or retires such entries after NotifyRehash. A second pass after settleDelay catches the connections that were still
-// closing. The result says whether that second pass is still to come.
-func (s *sender) purgeIfDue(now time.Time) (secondPassPending bool) {
-	if s.rehashed.Swap(false) {
+// closing.
+func (s *sender) purgeIfDue(now time.Time) {
+	switch {
+	case s.rehashed.Swap(false):
 		s.secondPurgeAt = now.Add(settleDelay)
-		s.purge()
-		return true
+	case s.secondPurgeAt.IsZero() || now.Before(s.secondPurgeAt):
+		return
+	default:
+		s.secondPurgeAt = time.Time{}
 	}
-	if s.secondPurgeAt.IsZero() {
-		return false
-	}
-	if now.Before(s.secondPurgeAt) {
-		return true
-	}
-	s.secondPurgeAt = time.Time{}
-	s.purge()
-	return false
-}
-
-func (s *sender) purge() {
-	err := s.table.UpdateFunc(conntrack.Mark, s.needsPurge, func(f conntrack.Flow) error {
+	err := s.listings.UpdateFunc(conntrack.Mark, s.needsPurge, func(f conntrack.Flow) error {
+		defer s.keepUp()
 		if f.State == conntrack.TimeWait && !s.hasSourcePortOfOtherHome(f) {
 			// The entry must keep its NAT source port from other clients, because the pod may still have a socket in TIME_WAIT for it.
 			return s.table.Retire(f.Key)
@@ -42,6 +34,7 @@ func (s *sender) purge() {
 }
 
 func (s *sender) needsPurge(f conntrack.Flow) bool {
+	s.keepUp()
 	if !f.IsClosed() || !s.IsRouted(f.Service.Addr()) {
 		return false
 	}

@@ -4,14 +4,13 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
-	"errors"
 	"io"
 	"net"
 	"net/netip"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"headgate/internal/realtime"
 	"headgate/internal/retry"
@@ -20,7 +19,7 @@ import (
 
 const maxSessions = 32
 
-// A connection from an address that belongs to no group member is closed before the TLS handshake.
+// A connection from an address that belongs to no known host is closed before the TLS handshake.
 func (rep *Replicator) acceptConnections(ctx context.Context, listener net.Listener) {
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	var sessions errgroup.Group
@@ -35,14 +34,14 @@ func (rep *Replicator) acceptConnections(ctx context.Context, listener net.Liste
 			}
 			continue
 		}
-		host := rep.memberAt(conn.RemoteAddr())
-		if host == "" {
+		from := rep.linkTo(conn.RemoteAddr())
+		if from == nil {
 			_ = conn.Close() // nothing was written
 			continue
 		}
 		serve := func() error {
-			err := rep.receiveRecords(ctx, conn, host)
-			rep.Log.Debug("no more copies from a host", "peer", host, "err", err)
+			err := rep.receiveRecords(ctx, conn, from)
+			rep.Log.Debug("no more copies from a host", "peer", from.host, "err", err)
 			return conn.Close()
 		}
 		started := sessions.TryGo(serve)
@@ -53,143 +52,202 @@ func (rep *Replicator) acceptConnections(ctx context.Context, listener net.Liste
 	_ = sessions.Wait() // each session has already logged its error
 }
 
-func (rep *Replicator) memberAt(remote net.Addr) string {
-	from, _ := netip.ParseAddrPort(remote.String())
-	for host, a := range rep.Edge.Members() {
-		if a == from.Addr() {
-			return host
+func (rep *Replicator) linkTo(remote net.Addr) (found *link) {
+	address, _ := netip.ParseAddrPort(remote.String())
+	rep.eachLink(func(l *link) {
+		if l.address.Addr() == address.Addr() && (found == nil || l.isPresent) { // A new host may have the address of one that is gone.
+			found = l
 		}
-	}
-	return ""
+	})
+	return found
 }
 
-func (rep *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host string) error {
+func (rep *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, from *link) error {
 	stop := context.AfterFunc(ctx, func() { _ = tcpConn.Close() })
 	defer stop()
 	config, err := newTLSConfig(rep.Edge.Keys())
 	if err != nil {
 		return err
 	}
-	table, err := conntrack.Open()
+	table, err := rep.system.openTable()
 	if err != nil {
 		return err
 	}
 	defer table.Close()
 	conn := tls.Server(tcpConn, config)
-	r := receiver{Replicator: rep, senderHost: host, table: table, kernelTimeout: establishedTimeout()}
+	r := receiver{Replicator: rep, from: from, table: table}
+	defer r.cleanups.Wait()
+	defer r.noteSnapshotEnd()
 	input := bufio.NewReader(conn)
-	lastAck := time.Now()
-	_ = conn.SetDeadline(lastAck.Add(idleTimeout)) // on a closed connection, the next read fails too
+	checkedAt := time.Now()
+	_ = conn.SetDeadline(checkedAt.Add(idleTimeout)) // on a closed connection, the next read fails too
 	var record [recordBytes]byte
 	for isFirst := true; ; isFirst = false {
 		if _, err := io.ReadFull(input, record[:]); err != nil {
 			return err
 		}
 		if isFirst { // The first read has authenticated the sender.
-			r.isOldRelease = isToOldRelease(conn)
-			r.supersedeOlderConnections()
+			r.awaitsSnapshot = true
+			rep.snapshotsAwaited.Add(1)
 		}
 		op, f := parseRecord(&record)
-		if err := r.applyRecord(op, f); err != nil {
-			refusals := rep.refused.Add(1)
-			if refusals == 1 {
-				rep.Log.Warn("the kernel refused the copy of a connection; further ones are only counted", "peer", host, "err", err)
+		r.countRefusal(r.applyRecord(op, f))
+		// Within a long batch, one record per pingInterval is acknowledged too, so that the sender knows that the connection is alive.
+		isCheckDue := time.Since(checkedAt) >= pingInterval
+		if isCheckDue {
+			if err := verifyPeerKey(conn.ConnectionState(), rep.Edge.Keys()); err != nil { // a key rotation may have retired the sender's key
+				return err
 			}
+			checkedAt = time.Now()
+			_ = conn.SetDeadline(checkedAt.Add(pingInterval + idleTimeout)) // as above
 		}
-		// Acknowledge each keepalive (opPing) and each end of a full list of flows (opEnd). While other records keep arriving, acknowledge one of
-		// them per pingInterval, so that the sender knows that the connection is alive.
-		ackIsDue := op == opPing || op == opEnd || time.Since(lastAck) >= pingInterval
-		if !ackIsDue {
-			continue
-		}
-		if err := verifyPeerKey(conn.ConnectionState(), rep.Edge.Keys()); err != nil { // a key rotation may have retired the sender's key
-			return err
-		}
-		lastAck = time.Now()
-		_ = conn.SetDeadline(lastAck.Add(idleTimeout)) // as above
-		if _, err := conn.Write([]byte{op}); err != nil {
-			return err
+		if op == opPing || op == opEnd || isCheckDue {
+			if _, err := conn.Write([]byte{op}); err != nil {
+				return err
+			}
 		}
 	}
 }
 
+// receiver applies the records of one incoming connection.
 type receiver struct {
 	*Replicator
-	senderHost string
-	table      *conntrack.Table
-	// kernelTimeout is how long this host's kernel tracks an idle connection.
-	kernelTimeout time.Duration
-	isOldRelease  bool // the sender does not catch up on missed events
-	connectedAt   time.Time
-	// hasFirstSnapshot is set once a snapshot has ended on this connection.
-	hasFirstSnapshot bool
-	// These maps describe the snapshot that is being received, and are nil between snapshots.
-	ownedAtSnapshotStart map[netip.Addr]bool    // for each covered address, whether the sender owned it when the snapshot began
-	snapshotFlows        map[conntrack.Key]bool // the flows that the snapshot has listed so far
+	from           *link // this host's own link to the sender
+	table          flowTable
+	awaitsSnapshot bool
+	snapshot       *receivedSnapshot // the latest one that covers an address, or nil
+	cleanups       sync.WaitGroup
+}
+
+// receivedSnapshot is guarded by tableMu.
+type receivedSnapshot struct {
+	wasOwned map[netip.Addr]bool    // for each covered address, whether the sender owned it when the snapshot began
+	listed   map[conntrack.Key]bool // the flows that have arrived since; nil once the others are deleted
+	hasEnded bool
+}
+
+func (r *receiver) countRefusal(err error) {
+	if err != nil && r.refused.Add(1) == 1 {
+		r.Log.Warn("the kernel refused the copy of a connection; further ones are only counted", "peer", r.from.host, "err", err)
+	}
+}
+
+func (r *receiver) noteSnapshotEnd() {
+	if r.awaitsSnapshot {
+		r.awaitsSnapshot = false
+		r.snapshotsAwaited.Add(-1)
+	}
 }
 
 func (r *receiver) senderOwnsAddress(f conntrack.Flow) bool {
 	owner, _ := r.Edge.Owner(f.Service.Addr())
-	return owner == r.senderHost
+	return owner == r.from.host
 }
 
-// Only the owner of a service address may replace or delete its entries. Other hosts may only add entries, because a host that was
-// partitioned can have outdated flows. The exception is opMissedEnd, which rests on a packet that its sender has seen.
 func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
+	r.tableMu.Lock()
+	defer r.tableMu.Unlock()
 	switch {
-	case op == opPut && (r.Edge.IgnoresCopy(f) || !r.admitsCopy(f)):
-		return nil
-	case op == opMissedEnd:
-		return r.applyMissedEnd(f)
-	case op == opStart:
-		r.applyStart(f)
-		return nil
-	case r.isEndOfPredecessor(op, f):
-		r.queueCorrection(f)
-		return nil
+	case op == opPing:
+		r.from.withLock(func() { r.from.heardAt = time.Now() })
+	case op == opBind:
+		r.queueBinding(f)
+	case op == opCover:
+		if r.snapshot == nil || r.snapshot.hasEnded {
+			r.snapshot = &receivedSnapshot{wasOwned: map[netip.Addr]bool{}, listed: map[conntrack.Key]bool{}}
+		}
+		r.snapshot.wasOwned[f.Service.Addr()] = r.senderOwnsAddress(f)
+	case op == opEnd:
+		r.noteSnapshotEnd()
+		if s := r.snapshot; s != nil && !s.hasEnded {
+			s.hasEnded = true
+			r.cleanups.Go(func() { r.countRefusal(r.deleteUnlisted(s)) }) // New copies must not wait for a listing of the table.
+		}
+	case !r.admit(op, f):
+	case r.IsSpread(f.Service.Addr()):
+		return r.applySpreadRecord(op, f)
+	default:
+		return r.applyOwnedRecord(op, f)
 	}
-	// opCover and opBind change no conntrack entry, so they are handled below for every kind of address.
-	if op != opCover && op != opBind && r.IsSpread(f.Service.Addr()) {
-		return r.applySpreadRecord(r.table, op, f)
-	}
+	return nil
+}
+
+// admit settles a record with the backlogs, and reports whether it still applies. If one host has seen a connection end and the other has
+// seen it open, nobody knows which came first. The opening wins, because a stale entry does less harm than a missing one.
+func (r *receiver) admit(op byte, f conntrack.Flow) bool {
 	switch op {
-	case opCover:
-		if r.ownedAtSnapshotStart == nil {
-			r.ownedAtSnapshotStart = map[netip.Addr]bool{}
-			r.snapshotFlows = map[conntrack.Key]bool{}
-		}
-		r.ownedAtSnapshotStart[f.Service.Addr()] = r.senderOwnsAddress(f)
+	case opOpened:
+		r.eachLink(func(l *link) { l.backlog.drop(opEnded, f) })
+		return !r.Edge.IgnoresCopy(f)
 	case opPut:
-		if r.snapshotFlows != nil {
-			r.snapshotFlows[f.Key] = true
+		return !r.Edge.IgnoresCopy(f)
+	case opEnded, opDelete, opFIN, opClosed:
+		if r.anyLink(func(l *link) bool { return l == r.from && l.backlog.hasMissedOpening(f) }) {
+			return false
 		}
-		if r.senderOwnsAddress(f) {
-			return r.table.Put(f)
+		r.eachLink(func(l *link) { l.backlog.drop(opOpened, f) })
+	}
+	return true
+}
+
+// applyOwnedRecord is for an address with one owner. An event is valid whichever host has seen it. An entry may be stale, so only those of
+// the owner replace or delete open ones.
+func (r *receiver) applyOwnedRecord(op byte, f conntrack.Flow) error {
+	switch op {
+	case opOpened, opPut:
+		if r.snapshot != nil && r.snapshot.listed != nil {
+			r.snapshot.listed[f.Key] = true
 		}
-		if err := r.table.Add(f); !errors.Is(err, unix.EEXIST) {
-			return err
-		}
+		_, err := storeCopy(r.table, f, func(local conntrack.Flow) bool {
+			if idOf(local) != idOf(f) {
+				return op == opOpened || r.senderOwnsAddress(f) || local.IsClosed()
+			}
+			// Most entries of a snapshot are right already, and renewing them would double its cost.
+			isRight := local.State == conntrack.Established && (timeoutOf(local)-timeoutOf(f)).Abs() < timeoutOf(f)/100
+			return !isRight && (op == opOpened || r.senderOwnsAddress(f))
+		})
+		return err
 	case opAssure:
 		return r.table.AssureCopy(f.Key)
-	case opBind:
-		r.queueBinding(f)
-	case opDelete:
-		if r.senderOwnsAddress(f) {
-			return r.table.DeleteCopy(f.Key)
+	case opEnded:
+		if local, found := findConnection(r.table, f); found && local.IsOpen() {
+			return r.table.Delete(f.Key)
 		}
-	case opEnd:
-		r.hasFirstSnapshot = true
-		// The snapshot is complete, so a local flow that it did not list has ended. Delete such a flow if the sender owned its address at the
-		// start of the snapshot, and still does. A snapshot never lists the flows that cannot move between hosts, so those must stay.
-		ownedAtStart := r.ownedAtSnapshotStart
-		listed := r.snapshotFlows
-		r.ownedAtSnapshotStart, r.snapshotFlows = nil, nil
-		if ownedAtStart != nil {
-			return r.table.DeleteFunc(conntrack.Mark, func(local conntrack.Flow) bool {
-				missingFromSnapshot := ownedAtStart[local.Service.Addr()] && !listed[local.Key]
-				return missingFromSnapshot && local.Movable() && r.senderOwnsAddress(local)
-			})
+	case opDelete:
+		local, _ := r.table.Find(f.Key)
+		isMeant := f.Backend.Port() == 0 || idOf(local) == idOf(f)
+		if local.HasHeadgateMark && isMeant && r.senderOwnsAddress(f) {
+			return r.table.Delete(f.Key)
 		}
 	}
 	return nil
+}
+
+// deleteUnlisted deletes the flows that a complete snapshot lacks, if its sender has owned their address throughout. A snapshot never
+// lists the flows that cannot move between hosts, so those must stay.
+func (r *receiver) deleteUnlisted(s *receivedSnapshot) error {
+	table, err := r.system.openTable()
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+	hasEnded := func(f conntrack.Flow) bool {
+		return s.wasOwned[f.Service.Addr()] && !s.listed[f.Key] && f.Movable() && r.senderOwnsAddress(f)
+	}
+	err = table.UpdateFunc(conntrack.Mark, func(f conntrack.Flow) bool {
+		r.tableMu.Lock()
+		defer r.tableMu.Unlock()
+		return hasEnded(f)
+	}, func(f conntrack.Flow) error {
+		r.tableMu.Lock()
+		defer r.tableMu.Unlock()
+		if r.snapshot != s || !hasEnded(f) { // A copy, or the next snapshot, has just arrived.
+			return nil
+		}
+		return table.Delete(f.Key)
+	})
+	r.tableMu.Lock()
+	defer r.tableMu.Unlock()
+	s.listed = nil
+	return err
 }

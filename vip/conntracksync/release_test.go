@@ -4,16 +4,17 @@ import (
 	"bytes"
 	"crypto/tls"
 	"errors"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"headgate/test/kit/samples"
 	"headgate/vip/conntrack"
 )
 
-// testdata/0.4/records.txt holds sampleFlow as release 0.4 encoded it, once for each operation. The keys of sampleOperations are the
-// labels in that file.
+// The samples hold sampleFlow, once for each operation. The keys of sampleOperations are their labels.
 var (
 	sampleFlow = conntrack.Flow{
 		Key: conntrack.Key{
@@ -31,29 +32,60 @@ var (
 )
 
 // During a rolling upgrade, hosts of different releases exchange conntrack records. The encoding must therefore stay the same.
-// Release 0.5 encodes the same bytes as 0.4, so it has no samples of its own.
-func TestRecordsAreCompatibleWithRelease04(t *testing.T) {
-	for label, operation := range sampleOperations {
-		sample := samples.Messages(t, "testdata/0.4/records.txt", label)[0]
-		if got := appendRecord(nil, operation, sampleFlow); !bytes.Equal(got, sample) {
-			t.Fatalf("%s: encoded %q, but release 0.4 expects %q", label, got, sample)
+// Releases 0.5 and 0.6 encode the same bytes as 0.4, so they have no samples of their own.
+func TestRecordsAreCompatibleWithEarlierReleases(t *testing.T) {
+	for _, release := range []samples.Release{"0.4", "0.7"} {
+		operations := maps.Clone(sampleOperations)
+		if release != "0.4" {
+			operations["assure"] = opAssure
 		}
-		if got, flow := parseRecord((*[recordBytes]byte)(sample)); got != operation || flow != sampleFlow {
-			t.Errorf("%s: decoded %c %+v", label, got, flow)
+		for label, operation := range operations {
+			sample := samples.Messages(t, release.Path("records.txt"), label)[0]
+			if got := appendRecord(nil, operation, sampleFlow); !bytes.Equal(got, sample) {
+				t.Fatalf("%s: encoded %q, but release %s expects %q", label, got, release, sample)
+			}
+			if got, flow := parseRecord((*[recordBytes]byte)(sample)); got != operation || flow != sampleFlow {
+				t.Errorf("%s: decoded %c %+v", label, got, flow)
+			}
 		}
 	}
 }
 
+func TestAnOldReleaseGetsEventsAsEntries(t *testing.T) {
+	for label, op := range map[string]byte{"put": opOpened, "delete": opEnded, "fin": opFIN} {
+		records := appendRecord(appendRecord(nil, op, sampleFlow), op, sampleFlow)
+		convertToOldProtocol(records)
+		if want := bytes.Repeat(samples.Messages(t, "testdata/0.7/records.txt", label)[0], 2); !bytes.Equal(records, want) {
+			t.Errorf("%c becomes %q, want %q", op, records, want)
+		}
+	}
+}
+
+// With the old protocol, release 0.7 sends neither of its records "missedEnd" and "start".
 func TestBothEndsRecognizeAnOldRelease(t *testing.T) {
-	for _, c := range []struct{ clientIsOld, serverIsOld bool }{{false, false}, {true, false}, {false, true}} {
+	var ofRelease07 []string
+	for _, name := range slices.Backward(samples.Messages(t, "testdata/0.7/records.txt", "protocol")) { // It prefers the higher number.
+		ofRelease07 = append(ofRelease07, string(name))
+	}
+	ofRelease06, current := []string{"headgate-flows/1"}, []string(nil)
+	for _, c := range []struct {
+		client, server []string
+		want           string
+	}{
+		{current, current, currentProtocol},
+		{ofRelease06, current, oldProtocol},
+		{current, ofRelease06, oldProtocol},
+		{ofRelease07, current, oldProtocol},
+		{current, ofRelease07, oldProtocol},
+	} {
 		var configs []*tls.Config
-		for _, isOld := range []bool{c.clientIsOld, c.serverIsOld} {
+		for _, protocols := range [][]string{c.client, c.server} {
 			config, err := newTLSConfig([][]byte{bytes.Repeat([]byte{1}, 32)})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if isOld {
-				config.NextProtos = []string{"headgate-flows/1"}
+			if protocols != nil {
+				config.NextProtos = protocols
 			}
 			configs = append(configs, config)
 		}
@@ -64,8 +96,8 @@ func TestBothEndsRecognizeAnOldRelease(t *testing.T) {
 		if err := errors.Join(client.HandshakeContext(t.Context()), <-accepted, clientEnd.Close(), serverEnd.Close()); err != nil {
 			t.Fatalf("%+v: %v", c, err)
 		}
-		if want := c.clientIsOld || c.serverIsOld; isToOldRelease(client) != want || isToOldRelease(server) != want {
-			t.Errorf("%+v: the protocol is %q", c, client.ConnectionState().NegotiatedProtocol)
+		if got := client.ConnectionState().NegotiatedProtocol; got != c.want {
+			t.Errorf("%+v: the protocol is %q", c, got)
 		}
 	}
 }

@@ -2,10 +2,6 @@ package conntracksync
 
 import (
 	"context"
-	"errors"
-	"maps"
-	"net/netip"
-	"slices"
 	"sync"
 	"time"
 
@@ -23,12 +19,11 @@ const (
 	// minAge delays the replication of a new flow, so that very short connections are never sent. A flow that is younger than this at a
 	// failover usually survives without a copy, because all hosts choose the backend with the same hash.
 	minAge = 50 * time.Millisecond
-	// sweepInterval is the time between sweeps. A sweep lists the conntrack table, to catch missed events and to renew expiring copies.
-	sweepInterval = 10 * time.Second
-	// copyTimeoutMargin is how much longer a copy lasts than its original.
-	copyTimeoutMargin = 3 * sweepInterval
-	// snapshotInterval is the time between snapshots. A snapshot is a sweep that sends all flows, and makes the receivers delete all others.
-	snapshotInterval = 5 * time.Minute
+	// maxEventAge is the time after which an unread event counts as lost. The kernel keeps forwarding while this process is paused, and by
+	// then a client may have a new connection that uses the other hosts' entries of the old one.
+	maxEventAge = time.Second
+	// maxOpeningAge is the time after which an opening is sent as a mere entry, because the address may have moved meanwhile.
+	maxOpeningAge = 300 * time.Millisecond
 	// settleDelay postpones a sweep after a takeover or after lost events, because the host is busy at that time.
 	settleDelay = time.Second
 )
@@ -39,30 +34,41 @@ const (
 // A sender is used by a single goroutine.
 type sender struct {
 	*Replicator
-	table         *conntrack.Table
-	events        *conntrack.Events
-	pending       map[conntrack.Key]pendingFlow // new flows that wait for minAge
-	copyExpiry    map[conntrack.Key]time.Time   // when each sent copy expires on the other hosts
-	queuedRecords []byte
-	inherited     inheritedFlows
+	table       flowTable
+	listings    flowTable // a second handle, because events are handled during a listing
+	events      flowEvents
+	updateLinks func()                        // follows the members of the group
+	pending     map[conntrack.Key]pendingFlow // new flows that wait for minAge
+	copies      map[conntrack.Key]sentCopy    // of the addresses with one owner
+
+	drainedAt   time.Time // no unread event is older
+	processedAt time.Time
+	inherited   inheritedFlows
+	sweep       *sweep // nil between sweeps
+	sweeps      uint32 // how many have begun
 
 	sweepAt, snapshotAt time.Time
 	secondPurgeAt       time.Time // when purgeIfDue makes its second pass; zero if not scheduled
 	// A sweep normally lists only the flows that have seen no FIN. This flag makes the next sweep list half-closed flows too. It is set
 	// when such flows may not have been sent.
 	listHalfClosed bool
-	historyIsFull  bool // as of the last sweep
 }
 
 type pendingFlow struct {
 	conntrack.Flow
-	due time.Time
+	seenAfter, due time.Time
 }
 
-func newSender(rep *Replicator, table *conntrack.Table, events *conntrack.Events) *sender {
+type sentCopy struct {
+	expires   time.Time // on the other hosts
+	lastSweep uint32    // the latest sweep that found the flow open
+}
+
+func newSender(rep *Replicator, table, listings flowTable, events flowEvents, updateLinks func()) *sender {
 	return &sender{
-		Replicator: rep, table: table, events: events,
-		pending: map[conntrack.Key]pendingFlow{}, copyExpiry: map[conntrack.Key]time.Time{},
+		Replicator: rep, table: table, listings: listings, events: events, updateLinks: updateLinks,
+		drainedAt: time.Now(), processedAt: time.Now(),
+		pending: map[conntrack.Key]pendingFlow{}, copies: map[conntrack.Key]sentCopy{},
 		inherited: inheritedFlows{idleTimeout: establishedTimeout},
 	}
 }
@@ -73,34 +79,36 @@ func (s *sender) run(ctx context.Context) {
 	defer waiter.Wait()
 	idle, eventsReady := make(chan struct{}, 1), make(chan struct{}, 1)
 	waiter.Go(func() { s.awaitEvents(ctx, idle, eventsReady) })
-	timer := time.NewTimer(0)
+	timer, members := time.NewTimer(0), time.NewTicker(retryInterval)
 	defer timer.Stop()
+	defer members.Stop()
+	s.updateLinks()
 	for {
 		select {
 		case <-ctx.Done():
 			s.processEvents(minAge) // Looking ahead by minAge makes all pending flows due at once.
 			return
 		case <-s.flush:
+			s.updateLinks()
 			s.processEvents(minAge)
+		case <-members.C:
+			s.updateLinks()
 		case <-s.tookOver:
 			s.snapshotAt = time.Now().Add(settleDelay)
 			s.inherited.noteTakeover(s.snapshotAt)
-		case <-s.connected:
+		case <-s.linkChanged:
 		case <-eventsReady:
 		case <-timer.C:
 		}
 		next := time.Now().Add(drainInterval)
 		busy := s.processEvents(0)
-		s.sweepIfDue(time.Now())
-		purgePending := s.purgeIfDue(time.Now())
-		if !purgePending && !busy {
+		s.advanceSweep(time.Now())
+		s.purgeIfDue(time.Now())
+		if busy || s.sweep != nil {
+			timer.Reset(time.Until(next))
+		} else {
 			wakeup.Send(idle)
-			next = s.sweepAt
-			if s.snapshotAt.Before(next) {
-				next = s.snapshotAt
-			}
 		}
-		timer.Reset(time.Until(next))
 	}
 }
 
@@ -118,38 +126,87 @@ func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, eventsRe
 	}
 }
 
-func (s *sender) shouldReplicate(f conntrack.Flow) bool {
-	_, isForwardedHere := s.Edge.Owner(f.Service.Addr())
-	return isForwardedHere && f.Movable()
+// keepUp must be called between the steps of long work, so that new flows do not wait for it. The caller must not hold tableMu.
+func (s *sender) keepUp() {
+	if time.Since(s.processedAt) >= drainInterval {
+		s.updateLinks()
+		s.processEvents(0)
+	}
 }
 
 // processEvents handles the waiting events, and sends the pending flows that are due by now+lookahead.
 func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
-	now := time.Now()
+	now, count, hasLateEvents := time.Now(), 0, false
 	err := s.events.Drain(maxEvents, func(c conntrack.Change, f conntrack.Flow) {
-		busy = true
-		s.handleEvent(c, f, now)
+		count++
+		if time.Since(s.drainedAt) > maxEventAge {
+			hasLateEvents = true
+			s.discardEvent(c, f)
+		} else {
+			s.handleEvent(c, f, now)
+		}
 	})
+	if count < maxEvents {
+		s.drainedAt = now
+	}
 	if err != nil {
 		s.overruns.Add(1)
+		s.eachLink(func(l *link) { l.backlog.dropOpenings() }) // Their ends may be among the lost events.
+	}
+	if err != nil || hasLateEvents {
 		s.listHalfClosed = true
 		if soon := now.Add(settleDelay); soon.Before(s.sweepAt) {
 			s.sweepAt = soon
 		}
 	}
 	for key, f := range s.pending {
-		if isDue := !f.due.After(now.Add(lookahead)); isDue {
-			delete(s.pending, key)
-			s.queueNewFlow(f.Flow, now)
+		if isDue := !f.due.After(now.Add(lookahead)); !isDue {
+			continue
+		}
+		delete(s.pending, key)
+		if s.IsSpread(f.Service.Addr()) {
+			s.sendNewSpreadFlow(f, now)
+		} else if !s.Edge.WithholdsCopy(key) {
+			s.sendCopy(f.op(), f.Flow, now)
 		}
 	}
-	s.queueCorrections(now)
-	s.broadcast()
-	return busy || len(s.pending) > 0
+	s.endBatch()
+	return count > 0 || len(s.pending) > 0
+}
+
+func (s *sender) endBatch() {
+	s.sentFlows.Store(int64(len(s.copies)))
+	wasPaused := time.Since(s.processedAt) > maxEventAge
+	s.eachLink(func(l *link) {
+		if wasPaused { // The other hosts may have taken this one for absent, so it must catch up as they do.
+			l.disconnect(errPaused)
+		} else {
+			l.endBatch()
+		}
+	})
+	s.processedAt = time.Now()
+}
+
+// UDP has no events for the backlog, because its entries soon expire, and none stays behind to block a port.
+func (f pendingFlow) op() byte {
+	if f.Protocol == unix.IPPROTO_TCP && time.Since(f.seenAfter) < maxOpeningAge {
+		return opOpened
+	}
+	return opPut
+}
+
+func (s *sender) discardEvent(change conntrack.Change, f conntrack.Flow) {
+	if change != conntrack.Opened {
+		delete(s.pending, f.Key)
+		s.spreadFlows.forget(f) // Otherwise the next sweep would report the end.
+		s.eachLink(func(l *link) { l.backlog.drop(opOpened, f) })
+	}
 }
 
 func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
-	s.updateHistory(change, f, now)
+	if change == conntrack.Destroyed {
+		s.eachLink(func(l *link) { l.backlog.drop(opOpened, f) })
+	}
 	switch {
 	case s.IsSpread(f.Service.Addr()):
 		s.handleSpreadEvent(change, f, now)
@@ -162,6 +219,12 @@ func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time
 	}
 }
 
+// A TCP event counts even if the address has moved away since its packet.
+func (s *sender) shouldReplicate(f conntrack.Flow) bool {
+	owner, isForwardedHere := s.Edge.Owner(f.Service.Addr())
+	return f.Movable() && (isForwardedHere || (owner != "" && f.Protocol == unix.IPPROTO_TCP))
+}
+
 func (s *sender) scheduleCopy(f conntrack.Flow, now time.Time) {
 	if !s.shouldReplicate(f) {
 		return
@@ -170,32 +233,25 @@ func (s *sender) scheduleCopy(f conntrack.Flow, now time.Time) {
 	if natChangedPort := f.Source.Port() != f.Client.Port(); natChangedPort {
 		due = now // No other host could guess the new source port, so the flow cannot survive a failover without a copy.
 	}
-	s.pending[f.Key] = pendingFlow{f, due}
+	s.pending[f.Key] = pendingFlow{f, s.drainedAt, due}
 }
 
 func (s *sender) deleteCopiesOfEndedFlow(change conntrack.Change, f conntrack.Flow) {
 	_, wasPending := s.pending[f.Key]
-	_, copied := s.copyExpiry[f.Key]
+	_, wasSent := s.copies[f.Key]
 	delete(s.pending, f.Key)
-	delete(s.copyExpiry, f.Key)
-	// A flow can have copies that this host has never sent, because it has inherited the flow. For example, host A sends a copy to B and C,
-	// and then the address moves to B. When the connection closes, B must delete the copy on C. A flow that was still pending began on this
-	// host, so it is not inherited.
-	mayBeInherited := !wasPending && change == conntrack.Closed
-	mayHaveCopies := copied || mayBeInherited
-	if mayHaveCopies && s.shouldReplicate(f) {
-		s.queuedRecords = appendRecord(s.queuedRecords, opDelete, f)
+	delete(s.copies, f.Key)
+	// An inherited flow has copies that this host has never sent. A pending flow began here, and a refused one is not assured.
+	mayBeInherited := !wasPending && f.Assured
+	switch {
+	case change == conntrack.Closed && (wasSent || mayBeInherited) && s.shouldReplicate(f):
+		s.broadcast(opEnded, f)
+	case change == conntrack.Destroyed && wasSent: // An entry that has expired here may be in use on another host, so this is no end.
+		s.broadcast(opDelete, f)
 	}
 }
 
-func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
-	if s.IsSpread(f.Service.Addr()) {
-		s.queueSpreadCopy(f, now)
-		return
-	}
-	if s.Edge.WithholdsCopy(f.Key) {
-		return
-	}
+func (s *sender) sendCopy(op byte, f conntrack.Flow, now time.Time) {
 	// The timeout of an established TCP flow can be misleadingly short. While data is unacknowledged, the kernel lowers it to five minutes,
 	// and restores the long timeout afterwards. A copy that was made in between would expire while the connection is idle. So raise a timeout
 	// of about five minutes or more to at least a day.
@@ -203,133 +259,10 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && timeoutOf(f) > idleForAMinute {
 		f.TimeoutSeconds = max(f.TimeoutSeconds, day)
 	}
-	f.TimeoutSeconds += uint32(copyTimeoutMargin / time.Second)
-	s.copyExpiry[f.Key] = now.Add(time.Duration(f.TimeoutSeconds) * time.Second)
-	s.queuedRecords = appendRecord(s.queuedRecords, opPut, f)
+	f = withTimeout(f, timeoutOf(f)+copyTimeoutMargin)
+	s.copies[f.Key] = sentCopy{expires: now.Add(timeoutOf(f)), lastSweep: s.sweeps}
+	s.broadcast(op, f)
 	if f.Protocol == unix.IPPROTO_UDP && f.Assured {
-		s.queuedRecords = appendRecord(s.queuedRecords, opAssure, f)
+		s.broadcast(opAssure, f)
 	}
-}
-
-func (s *sender) broadcast() {
-	s.sentFlows.Store(int64(len(s.copyExpiry)))
-	if len(s.queuedRecords) > 0 {
-		s.eachLink(func(l *link) { l.send(s.queuedRecords) })
-		s.queuedRecords = nil
-	}
-}
-
-func (s *sender) takeLinksNeedingSnapshot() (links []*link) {
-	s.eachLink(func(l *link) {
-		l.withLock(func() {
-			if l.needsSnapshot {
-				links = append(links, l)
-				l.needsSnapshot, l.hasSnapshot = false, true
-			}
-		})
-	})
-	return links
-}
-
-func (s *sender) sweepIfDue(now time.Time) {
-	newLinks := s.takeLinksNeedingSnapshot()
-	isSnapshot := now.After(s.snapshotAt) || len(newLinks) > 0
-	if !isSnapshot && now.Before(s.sweepAt) {
-		return
-	}
-	s.sweepAt = now.Add(sweepInterval)
-	defer s.pruneHistory(now)
-	// A new link may be the end of a partition, and the other host's flows may still be on their way here. So its snapshot covers no address,
-	// and deletes nothing. A second snapshot follows.
-	coversAddresses := isSnapshot && len(newLinks) == 0
-	isForwardedHere, isOwned := map[netip.Addr]bool{}, map[netip.Addr]bool{}
-	singleOwnerAddresses := slices.DeleteFunc(s.Edge.Addresses(), s.IsSpread)
-	for _, a := range singleOwnerAddresses {
-		var owner string
-		owner, isForwardedHere[a] = s.Edge.Owner(a)
-		isOwned[a] = owner == s.Host
-		if isForwardedHere[a] && coversAddresses {
-			onlyAddress := conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}}
-			s.queuedRecords = appendRecord(s.queuedRecords, opCover, onlyAddress)
-		}
-	}
-	if isSnapshot {
-		// Forget what was sent, so that the sweep sends every flow again.
-		clear(s.copyExpiry)
-		s.listHalfClosed = true
-		s.resendBindings.Store(true)
-		s.snapshotAt = now.Add(snapshotInterval)
-	}
-	if len(newLinks) > 0 {
-		s.snapshotAt = now.Add(settleDelay)
-	}
-	err := s.sweep(isForwardedHere, isOwned, now)
-	// This follows the listing, because an owner that removes a stale entry also deletes this host's newer one from the same client port.
-	s.sendMissedEvents(newLinks)
-	if err := errors.Join(err, s.sweepSpread(newLinks, now)); err != nil {
-		s.Log.Error("connections are not copied completely", "err", err)
-		// An incomplete snapshot would make the receivers delete live flows. Discard it, and try again at the next sweep.
-		s.queuedRecords = nil
-		s.snapshotAt = s.sweepAt
-		for _, l := range newLinks {
-			l.restart(err)
-		}
-		return
-	}
-	if isSnapshot {
-		snapshot := appendRecord(s.queuedRecords, opEnd, conntrack.Flow{})
-		s.queuedRecords = nil
-		s.eachLink(func(l *link) { l.sendSnapshot(snapshot) })
-	}
-	s.broadcast()
-}
-
-func (s *sender) sweep(isForwardedHere, isOwned map[netip.Addr]bool, now time.Time) error {
-	previousExpiry := s.copyExpiry
-	requiredMarkBits := conntrack.Mark | conntrack.Active
-	if s.listHalfClosed {
-		requiredMarkBits = conntrack.Mark
-	}
-	s.copyExpiry = make(map[conntrack.Key]time.Time, len(previousExpiry))
-	s.listHalfClosed = false
-	// Skip the listing if this host has no address. Even an empty listing takes 20 ms, because the kernel visits every hash bucket.
-	forwardsAnyAddress := slices.Contains(slices.Collect(maps.Values(isForwardedHere)), true)
-	if !forwardsAnyAddress {
-		s.inherited.endSweep(s.table, now)
-		return nil
-	}
-	keepOrRenewCopy := func(f conntrack.Flow) {
-		if !f.IsOpen() || !f.Movable() || !isForwardedHere[f.Service.Addr()] {
-			return
-		}
-		if isOwned[f.Service.Addr()] {
-			f = s.inherited.visit(f, now)
-		}
-		// To save traffic, a copy is renewed only when it has about half as much time left as the local entry.
-		minRemaining := timeoutOf(f)/2 + 2*sweepInterval
-		expires := previousExpiry[f.Key]
-		if expires.Sub(now) > minRemaining {
-			s.copyExpiry[f.Key] = expires
-		} else {
-			s.queueCopy(f, now)
-		}
-	}
-	if err := s.table.List(requiredMarkBits, keepOrRenewCopy); err != nil {
-		return err
-	}
-	defer s.inherited.endSweep(s.table, now)
-	for key := range previousExpiry {
-		if _, listed := s.copyExpiry[key]; listed || !isForwardedHere[key.Service.Addr()] {
-			continue
-		}
-		// The listing skips flows without the mark Active. Such a flow may still be alive: half closed, or added as a copy by release 0.2.
-		if f, found := s.table.Find(key); found && f.HasHeadgateMark {
-			keepOrRenewCopy(f)
-		}
-		// keepOrRenewCopy has put the flow back into s.copyExpiry if it is still open.
-		if _, stillOpen := s.copyExpiry[key]; !stillOpen {
-			s.queuedRecords = appendRecord(s.queuedRecords, opDelete, conntrack.Flow{Key: key})
-		}
-	}
-	return nil
 }

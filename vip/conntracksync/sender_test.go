@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -23,7 +24,7 @@ type sweepLab struct {
 	*testing.T
 	Edge    // the interface through which the sender learns the VIPs and their owners; sweepLab fakes it for a single VIP
 	sender  *sender
-	link    *link             // the connection to the other host; it never runs, so the sent records stay in its queue
+	link    *link             // the connection to the other host; it never runs, so the sent records stay in its buffer
 	socket  *nfnetlink.Socket // edits the conntrack table without the sender's knowledge
 	now     time.Time
 	ownsVIP bool
@@ -51,26 +52,68 @@ func flowFrom(port uint16) conntrack.Flow {
 	}
 }
 
+func (*sweepLab) IgnoresCopy(conntrack.Flow) bool { return false }
+
+// noEvents leaves a sender to find flows by sweeping.
+type noEvents struct{ flowEvents }
+
+func (noEvents) Drain(int, func(conntrack.Change, conntrack.Flow)) error { return nil }
+
+// inNamespace opens the tables of a network namespace.
+type inNamespace struct {
+	linux
+	*netns.Namespace
+}
+
+func (n inNamespace) openTable() (table flowTable, err error) {
+	err = n.Do(func() (err error) { table, err = n.linux.openTable(); return err })
+	return table, err
+}
+
 func newSweepLab(t *testing.T) *sweepLab {
 	netns.Require(t)
-	connectedLink := &link{abortConnection: func(error) {}, hasSnapshot: true} // a link counts as connected if this function is set
-	l := &sweepLab{T: t, link: connectedLink, now: time.Now(), ownsVIP: true}
+	l := &sweepLab{T: t, now: time.Now(), ownsVIP: true}
 	host := netns.New(t)
-	var table *conntrack.Table
-	l.must(host.Do(func() (err error) {
-		table, err = conntrack.Open()
-		return err
-	}))
-	t.Cleanup(table.Close)
 	l.must(host.Do(func() (err error) {
 		l.socket, err = nfnetlink.Open()
 		return err
 	}))
 	t.Cleanup(l.socket.Close)
-	replicator := New(Config{Edge: l, Host: "owner"})
-	replicator.links["other"] = l.link
-	l.sender = newSender(replicator, table, nil) // without conntrack events, the sender finds flows only by sweeping
+	replicator := New(Config{Edge: l, Host: "owner", Log: slog.New(slog.DiscardHandler)})
+	replicator.system = inNamespace{Namespace: host}
+	l.sender = &sender{Replicator: replicator}
+	l.sender = newSender(replicator, l.openTable(), l.openTable(), noEvents{}, func() {})
+	l.link = l.addLink("other")
 	return l
+}
+
+func (l *sweepLab) openTable() flowTable {
+	table, err := l.sender.system.openTable()
+	l.must(err)
+	l.Cleanup(table.Close)
+	return table
+}
+
+func (l *sweepLab) addLink(host string) *link {
+	to := &link{Replicator: l.sender.Replicator, host: host, connection: connection{isConnected: true, hasSnapshot: true}}
+	l.sender.links[host] = to
+	return to
+}
+
+// receiverFrom returns the receiving end of a connection from a host.
+func (l *sweepLab) receiverFrom(host string) *receiver {
+	if l.sender.links[host] == nil {
+		l.addLink(host)
+	}
+	return &receiver{Replicator: l.sender.Replicator, from: l.sender.links[host], table: l.openTable()}
+}
+
+func (l *sweepLab) deliver(r *receiver, records []byte) {
+	l.Helper()
+	for record := range slices.Chunk(records, recordBytes) {
+		l.must(r.applyRecord(parseRecord((*[recordBytes]byte)(record))))
+	}
+	r.cleanups.Wait()
 }
 
 func (l *sweepLab) must(err error) {
@@ -113,10 +156,10 @@ func (l *sweepLab) updateAllFlows(change nfnetlink.Attributes) {
 func (l *sweepLab) expectSweep(after time.Duration, want ...string) {
 	l.Helper()
 	l.now = l.now.Add(after)
-	l.link.queue = nil
-	l.sender.sweepIfDue(l.now)
+	l.link.unsent, l.sender.processedAt = nil, time.Now()
+	l.sender.advanceSweep(l.now)
 	var got []string
-	for record := range slices.Chunk(l.link.queue, recordBytes) {
+	for record := range slices.Chunk(l.link.unsent, recordBytes) {
 		if op, f := parseRecord((*[recordBytes]byte)(record)); op == opPut || op == opDelete {
 			got = append(got, fmt.Sprintf("%c%d", op, f.Client.Port()))
 		}
@@ -140,7 +183,7 @@ func TestSweepsKeepTheCopiesOfHalfClosedConnections(t *testing.T) {
 	l.expectSweep(sweepInterval, "D2", "P4")
 	l.expectSweep(sweepInterval)
 	// When the copy of flow 1 is about to expire, the sweep renews it.
-	l.sender.copyExpiry[flowFrom(1).Key] = l.now
+	l.sender.copies[flowFrom(1).Key] = sentCopy{expires: l.now}
 	l.expectSweep(sweepInterval, "P1")
 	// A snapshot is a sweep that sends all flows, so it also finds flow 3.
 	l.expectSweep(snapshotInterval, "P1", "P3", "P4")
@@ -164,12 +207,9 @@ func TestAStandbyHostListsNoFlows(t *testing.T) {
 // host have arrived, and be read after that host has given way.
 func TestTheFirstSnapshotOfALinkDeletesNothing(t *testing.T) {
 	winner, loser := newSweepLab(t), newSweepLab(t)
-	input := receiver{Replicator: New(Config{Edge: fixedOwner{}}), senderHost: "owner", table: loser.sender.table}
-	deliver := func() {
-		for record := range slices.Chunk(winner.link.queue, recordBytes) {
-			loser.must(input.applyRecord(parseRecord((*[recordBytes]byte)(record))))
-		}
-	}
+	loser.ownsVIP = false
+	input := loser.receiverFrom("other")
+	deliver := func() { loser.deliver(input, winner.link.unsent) }
 	ofWinner, ofLoser, ended := flowFrom(1), flowFrom(2), flowFrom(3)
 	winner.must(errors.Join(winner.sender.table.Add(ofWinner), input.table.Add(ofLoser), input.table.Add(ended)))
 	winner.link.needsSnapshot = true
@@ -180,9 +220,57 @@ func TestTheFirstSnapshotOfALinkDeletesNothing(t *testing.T) {
 	}
 
 	winner.must(winner.sender.table.Add(ofLoser))
-	winner.expectSweep(2*settleDelay, "P1", "P2")
+	winner.sender.snapshotsAwaited.Store(1)
+	winner.expectSweep(2 * settleDelay) // The other host's first snapshot is still arriving.
+	winner.sender.snapshotsAwaited.Store(0)
+	winner.expectSweep(0, "P1", "P2")
 	deliver()
 	if _, found := input.table.Find(ended.Key); found {
 		t.Error("the second snapshot has left a flow that the owner does not have")
 	}
+}
+
+func TestANewLinkGetsNoEndOfASnapshotBeforeItsOwn(t *testing.T) {
+	l := newSweepLab(t)
+	l.link.hasSnapshot = false
+	for _, isAccepted := range []bool{false, true} {
+		l.link.needsSnapshot = isAccepted
+		l.expectSweep(0)
+		if hasEnd := len(l.link.unsent) > 0 && l.link.unsent[0] == opEnd; hasEnd != isAccepted {
+			t.Errorf("with needsSnapshot = %t, the link gets %q", isAccepted, l.link.unsent)
+		}
+	}
+}
+
+func TestASweepWaitsForTheReplayOfAHostThatHasAppeared(t *testing.T) {
+	for name, release := range map[string]func(*sweepLab){
+		"the replay ends":  func(l *sweepLab) { l.deliver(l.receiverFrom("other"), appendRecord(nil, opPing, conntrack.Flow{})) },
+		"the host is mute": func(l *sweepLab) { l.link.changedAt = time.Now().Add(-idleTimeout) },
+		"the host is gone": func(l *sweepLab) { l.link.noteAbsence() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newSweepLab(t)
+			l.must(l.sender.table.Add(flowFrom(1)))
+			l.link.noteArrival()
+			l.expectSweep(0)
+			release(l)
+			l.expectSweep(0, "P1")
+		})
+	}
+}
+
+func TestASnapshotIsSentInPortionsOfCurrentEntries(t *testing.T) {
+	l := newSweepLab(t)
+	for port := range uint16(portionSize + 2) {
+		l.must(l.sender.table.Add(flowFrom(1 + port)))
+	}
+	l.sender.advanceSweep(l.now)
+	rest := l.sender.sweep.due
+	if len(rest) != 2 {
+		t.Fatalf("%d flows are left after the first portion", len(rest))
+	}
+	l.expectSweep(0) // The portion is not acknowledged yet.
+	l.must(l.sender.table.Delete(rest[0]))
+	l.link.unacknowledged = l.link.batch
+	l.expectSweep(0, fmt.Sprint("P", rest[1].Client.Port()))
 }

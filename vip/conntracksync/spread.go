@@ -2,7 +2,6 @@ package conntracksync
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -14,8 +13,8 @@ import (
 // packets to one host and the pod's replies to another, and both hosts must apply the same NAT. So each host needs a conntrack entry for
 // the flow. The life of a TCP connection looks like this:
 //
-//  1. Host A sees the connection open, and sends the record opPut to the hosts B and C. Each creates an entry, which is called a copy.
-//  2. All three entries expire at the same time. A host that sees packets renews them all, with another opPut.
+//  1. Host A sees the connection open, and sends the record opOpened to the hosts B and C. Each creates an entry, which is called a copy.
+//  2. All three entries expire at the same time. A host that sees packets renews them all, with an opPut.
 //  3. A host sees the first FIN or a reset. It reports that to the flow's "home", with opFIN, or with opClosed if the connection has
 //     ended. The other hosts get opDelete, and forward any remaining packets to the home.
 //
@@ -40,72 +39,71 @@ func withTimeout(f conntrack.Flow, d time.Duration) conntrack.Flow {
 	return f
 }
 
-func (rep *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.Flow) error {
-	now := time.Now()
-	if op == opPut {
-		// Each host that connects sends all its flows, so the same flow arrives several times. Skip a record that would not make the local entry
-		// last longer.
-		registered, known := rep.spreadFlows.find(f)
-		alreadyLastsAsLong := known && registered.expires.Sub(now) > timeoutOf(f)-timeoutTolerance
-		if alreadyLastsAsLong {
-			return nil
-		}
-		f.Assured = true // Only long-lived UDP flows of a spread address are copied.
-		err := table.Add(f)
-		if errors.Is(err, unix.EEXIST) {
-			if rep.conflictsWithNewerConnection(table, f, now) {
-				return nil
+func (r *receiver) applySpreadRecord(op byte, f conntrack.Flow) error {
+	switch op {
+	case opOpened, opPut:
+		return r.storeSpreadCopy(op, f)
+	case opEnded, opDelete, opFIN, opClosed:
+		// A returning host may list its stale entry here before it hears from the host that saw the end, so all hosts keep the end for it.
+		r.eachLink(func(l *link) {
+			if l != r.from {
+				l.remember(opEnded, f)
 			}
-			err = table.Put(f)
-		}
-		if err == nil {
-			rep.spreadFlows.markOpen(f, now)
-		}
-		return err
+		})
+		return r.endSpreadFlow(r.table, op, f, isOpening)
 	}
-	// All other records say that the flow is ending.
-	if registered, known := rep.spreadFlows.find(f); known && !registered.closing {
-		rep.history.noteEnd(f, event{kind: reportedEnd, at: now, knownSince: registered.updated})
-	}
-	return rep.endSpreadFlow(table, op, f, isOpening)
+	return nil
 }
 
-// A snapshot may hold a connection whose end no host remembers. If its ports are in use again, it must not replace that entry.
-func (rep *Replicator) conflictsWithNewerConnection(table *conntrack.Table, f conntrack.Flow, now time.Time) bool {
-	if f.Protocol != unix.IPPROTO_TCP || timeoutOf(f) >= spreadLifetime {
-		return false
+func (r *receiver) storeSpreadCopy(op byte, f conntrack.Flow) error {
+	now := time.Now()
+	// A renewal has the full lifetime, and rests on recent packets. The connection of any other opPut may have ended.
+	mayBeStale := op == opPut && f.Protocol == unix.IPPROTO_TCP && timeoutOf(f) < spreadLifetime
+	if registered, known := r.spreadFlows.find(f); known && op == opPut {
+		alreadyLastsAsLong := registered.expires.Sub(now) > timeoutOf(f)-timeoutTolerance // Every host's snapshot has the flow.
+		if alreadyLastsAsLong || (registered.closing && mayBeStale) {
+			return nil
+		}
 	}
-	copiedAt := now.Add(timeoutOf(f) - spreadLifetime)
-	replies := conntrack.Key{Protocol: f.Protocol, Client: f.Backend, Service: f.Source}
-	return slices.ContainsFunc([]conntrack.Key{f.Key, replies}, func(key conntrack.Key) bool {
-		local, _ := table.Find(key)
-		registered, known := rep.spreadFlows.find(local)
-		isOtherConnection := known && !registered.closing && idOf(local) != idOf(f)
-		return isOtherConnection && registered.lastSignOfLife().After(copiedAt)
+	f.Assured = true // Only long-lived UDP flows of a spread address are copied.
+	isStored, err := storeCopy(r.table, f, func(local conntrack.Flow) bool {
+		return !mayBeStale || !r.isNewerThan(local, timeoutOf(f))
 	})
+	if isStored {
+		r.spreadFlows.markOpen(f, now)
+	}
+	return err
+}
+
+// isNewerThan compares a local TCP connection with a copy that has the given time left. All copies begin with the same lifetime.
+func (rep *Replicator) isNewerThan(local conntrack.Flow, timeLeft time.Duration) bool {
+	if registered, known := rep.spreadFlows.find(local); known {
+		return time.Until(registered.expires) > timeLeft
+	}
+	hasSeenPacket := timeoutOf(local) <= unacknowledgedTimeout
+	return !local.IsClosed() && (hasSeenPacket || timeoutOf(local) > timeLeft)
 }
 
 func isOpening(f conntrack.Flow) bool { return f.State != 0 && f.State < conntrack.Established } // State is 0 for UDP.
 
 // endSpreadFlow spares an entry for which isSuccessor reports that it belongs to a new connection with the same ports.
-func (rep *Replicator) endSpreadFlow(table *conntrack.Table, op byte, f conntrack.Flow, isSuccessor func(conntrack.Flow) bool) error {
+func (rep *Replicator) endSpreadFlow(table flowTable, op byte, f conntrack.Flow, isSuccessor func(conntrack.Flow) bool) error {
 	rep.spreadFlows.markClosing(f, time.Now())
-	rep.spreadFlows.closeMu.Lock()
-	defer rep.spreadFlows.closeMu.Unlock()
-	local, found := table.Find(f.Key)
-	isSameFlow := found && local.HasHeadgateMark && local.Source == f.Source && local.Backend == f.Backend
-	if !isSameFlow || isSuccessor(local) {
+	local, found := findConnection(table, f)
+	switch {
+	case !found || isSuccessor(local):
 		return nil
-	}
-	switch op {
-	case opDelete:
-		return table.Delete(f.Key)
-	case opFIN:
+	case op == opFIN:
 		return table.RecordFIN(local)
-	case opClosed:
+	case op == opClosed:
 		return table.RecordClose(local)
+	case op == opEnded && !rep.hasSourcePortOfOtherHome(f): // The other hosts may have left a half-closed connection to this entry.
+		if local.State != conntrack.Established {
+			return nil
+		}
+		return errors.Join(table.RecordClose(local), table.Retire(f.Key))
 	}
-	return nil
+	return table.Delete(f.Key)
 }
 
 // worthCopying selects established TCP connections and long-lived UDP flows. Short UDP exchanges, such as DNS queries, need no copies:
@@ -123,159 +121,130 @@ func (s *sender) handleSpreadEvent(change conntrack.Change, f conntrack.Flow, no
 	case conntrack.Opened:
 		// A registration may belong to an earlier connection with the same ports, so the flow is sent in any case.
 		if worthCopying(f) {
-			s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
+			s.pending[f.Key] = pendingFlow{f, s.drainedAt, now.Add(minAge)}
 		}
 	case conntrack.HalfClosed, conntrack.Closed:
 		delete(s.pending, f.Key)
 		if _, isRegistered := s.spreadFlows.find(f); isRegistered {
-			s.handOverToHome(f, now)
+			s.handOverToHome(f)
 		}
 	case conntrack.Destroyed:
 		delete(s.pending, f.Key)
 	}
 }
 
-func (s *sender) queueSpreadCopy(f conntrack.Flow, now time.Time) {
+func (s *sender) sendNewSpreadFlow(f pendingFlow, now time.Time) {
+	s.tableMu.Lock()
+	defer s.tableMu.Unlock()
+	// The connection may already have ended on another host, which still had the entry of its predecessor.
+	if registered, _ := s.spreadFlows.find(f.Flow); registered.closing {
+		if local, found := findConnection(s.table, f.Flow); !found || !worthCopying(local) {
+			return
+		}
+	}
+	op, lifetime := f.op(), spreadLifetime
+	if op == opPut {
+		lifetime -= time.Since(f.seenAfter)
+	}
+	s.sendSpreadCopy(op, f.Flow, lifetime, now)
+}
+
+func (s *sender) sendSpreadCopy(op byte, f conntrack.Flow, lifetimeOfTCP time.Duration, now time.Time) {
 	if f.Protocol == unix.IPPROTO_TCP {
-		f = withTimeout(f, spreadLifetime)
+		f = withTimeout(f, lifetimeOfTCP)
 	} else {
 		f = withTimeout(f, timeoutOf(f)+copyTimeoutMargin)
 	}
 	s.spreadFlows.markOpen(f, now)
-	s.queuedRecords = appendRecord(s.queuedRecords, opPut, f)
+	s.broadcast(op, f)
 }
 
 // handOverToHome reports a closing connection to its home, and makes all other hosts delete their entries. This host keeps its own
 // entry if it is the home, or if the home is unreachable.
-func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
+func (s *sender) handOverToHome(f conntrack.Flow) {
+	s.tableMu.Lock()
+	defer s.tableMu.Unlock()
 	op := byte(opClosed)
-	home := s.HomeOfPort(f.Source.Port())
 	if f.IsOpen() { // Only one side has sent its FIN.
 		op = opFIN
 	}
-	registered, _ := s.spreadFlows.find(f)
-	end := s.endSeenAt(now)
-	end.knownSince = registered.updated
-	s.history.noteEnd(f, end)
-	s.broadcast() // Send the queued records first, because a copy of this flow may be among them.
-	handedOver := false
+	home, localOp := s.HomeOfPort(f.Source.Port()), op
 	s.eachLink(func(l *link) {
-		if l.host == home && l.status().InSync {
-			handedOver = true
-			l.send(appendRecord(nil, op, f))
-		} else {
-			l.send(appendRecord(nil, opDelete, f))
+		l.remember(opEnded, f)
+		if l.host != home {
+			l.send(opDelete, f)
+			return
+		}
+		if l.send(op, f); l.inSync {
+			localOp = opDelete
 		}
 	})
-	switch {
-	case handedOver:
-		s.endLocalEntry(opDelete, f)
-	case op == opClosed:
-		s.endLocalEntry(opClosed, f)
-	default: // The local kernel has seen the FIN itself, so its entry needs no change.
-		s.spreadFlows.markClosing(f, now)
-	}
-}
-
-func (s *sender) endLocalEntry(op byte, f conntrack.Flow) {
-	// This kernel has seen the end itself. So an established entry is a new connection's, unless a copy has replaced it meanwhile.
-	registered, _ := s.spreadFlows.find(f)
-	isSuccessor := func(local conntrack.Flow) bool {
-		return isOpening(local) || (local.State == conntrack.Established && !registered.expiresWith(local, time.Now()))
-	}
-	if err := s.endSpreadFlow(s.table, op, f, isSuccessor); err != nil {
+	if err := s.endLocalEntry(localOp, f); err != nil {
 		s.Log.Debug("a closed connection stays until it expires", "err", err)
 	}
 }
 
-func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
-	hasSpreadAddress := slices.ContainsFunc(s.Edge.Addresses(), s.IsSpread)
-	if !hasSpreadAddress {
+func (s *sender) endLocalEntry(op byte, f conntrack.Flow) error {
+	if op == opFIN {
+		// This kernel has seen the FIN itself, but perhaps not its acknowledgment, at which the home's long timeout begins.
+		s.spreadFlows.markClosing(f, time.Now())
+		if local, found := findConnection(s.table, f); found && local.IsHalfClosed() && !s.hasSourcePortOfOtherHome(f) {
+			return s.table.Renew(withTimeout(local, conntrack.HalfClosedTimeout))
+		}
 		return nil
 	}
-	var snapshot []byte
-	var toRenew []conntrack.Flow
-	listed := map[conntrack.Key]bool{}
-	homeFlows := int64(0)
-	kernelTimeout := establishedTimeout()
-	err := s.table.List(conntrack.Mark|conntrack.Active, func(f conntrack.Flow) {
-		if _, isTooYoungToSend := s.pending[f.Key]; isTooYoungToSend {
-			return
-		}
-		if !s.IsSpread(f.Service.Addr()) || !worthCopying(f) {
-			return
-		}
-		listed[f.Key] = true
-		if s.spreadFlows.wasReplacedSince(f, now) { // The kernel has listed the entry just before a copy replaced it.
-			return
-		}
-		if s.HomeOfPort(f.Source.Port()) == s.Host {
-			homeFlows++
-		}
-		listedAt := time.Now()
-		needsLocalRenewal := s.renewCopies(f, listedAt)
-		if needsLocalRenewal {
-			s.spreadFlows.noteLastUse(f, listedAt.Add(-minIdleTime(f, spreadLifetime, kernelTimeout)))
-		}
-		// Use the copies' remaining time both for the local entry and for the snapshot, so that all entries expire together.
-		if registered, known := s.spreadFlows.find(f); known && !registered.closing {
-			f = withTimeout(f, registered.expires.Sub(listedAt))
-			if needsLocalRenewal {
-				toRenew = append(toRenew, f)
-			}
-			if len(newLinks) > 0 {
-				snapshot = appendRecord(snapshot, opPut, f)
-			}
-		}
+	// This kernel has seen the end itself. So an established entry is a new connection's, unless a copy has replaced it meanwhile.
+	registered, _ := s.spreadFlows.find(f)
+	return s.endSpreadFlow(s.table, op, f, func(local conntrack.Flow) bool {
+		return isOpening(local) || (local.State == conntrack.Established && !registered.expiresWith(local, time.Now()))
 	})
-	if err != nil {
-		return err
-	}
-	s.spreadFlows.homeFlows.Store(homeFlows)
-	for _, l := range newLinks {
-		l.send(snapshot)
-	}
-	// The table cannot be changed during a listing, so renew the local entries now.
-	for _, f := range toRenew {
-		if registered, _ := s.spreadFlows.find(f); !registered.closing {
-			_ = s.table.Renew(f) // fails if the connection has just ended
-		}
-	}
-	// The listing has only flows without a FIN. So a registered flow that is missing from it, and is not marked as closing, may have seen a
-	// FIN whose event was lost. If its TCP state confirms that, hand it over now.
-	for _, key := range s.spreadFlows.prune(listed, now) {
-		f, found := s.table.Find(key)
-		hasSeenFIN := f.State > conntrack.Established // the closing states of TCP have higher numbers
-		if found && f.HasHeadgateMark && hasSeenFIN {
-			s.handOverToHome(f, now)
-		}
-	}
-	return nil
 }
 
-// renewCopies sends a flow again if its copies are missing or would expire too soon. It does not change the local entry. The result says
-// whether the caller must set that entry's timeout to match the copies.
-func (s *sender) renewCopies(f conntrack.Flow, now time.Time) (needsLocalRenewal bool) {
+// pruneSpreadFlows follows a listing. A registered flow that the listing lacks may have seen a FIN whose event was lost.
+func (s *sender) pruneSpreadFlows(listed map[conntrack.Key]bool, listingStart time.Time) {
+	for _, key := range s.spreadFlows.prune(listed, listingStart) {
+		s.keepUp()
+		if f, found := s.table.Find(key); found && f.HasHeadgateMark && (f.IsHalfClosed() || f.IsClosed()) {
+			s.handOverToHome(f)
+		}
+	}
+}
+
+func (s *sender) refreshSpreadFlow(f conntrack.Flow, now time.Time) {
+	renewsCopies, renewsEntry := s.spreadRenewals(f, now)
+	if renewsCopies {
+		s.sendSpreadCopy(opPut, f, spreadLifetime, now)
+	}
+	// Use the copies' remaining time both for the local entry and for the snapshot, so that all entries expire together.
+	if registered, known := s.spreadFlows.find(f); known && !registered.closing {
+		f = withTimeout(f, registered.expires.Sub(now))
+		if renewsEntry {
+			_ = s.table.Renew(f) // fails if the connection has just ended
+		}
+		if s.sweep.isForNewLink && !renewsCopies {
+			s.broadcast(opPut, f)
+		}
+	}
+}
+
+// spreadRenewals reports whether a flow's copies are missing or would expire too soon, and whether the local entry needs their timeout.
+func (s *sender) spreadRenewals(f conntrack.Flow, now time.Time) (copies, entry bool) {
 	registered, isRegistered := s.spreadFlows.find(f)
 	if !isRegistered {
-		if s.isUnusedCopyFromBeforeRestart(f) {
-			return false // Its connection may have ended since, so it must not be sent to the other hosts.
-		}
-		s.queueSpreadCopy(f, now)
-		return true
+		_, isTooYoungToSend := s.pending[f.Key]
+		isMissing := !isTooYoungToSend && !s.isUnusedCopyFromBeforeRestart(f) // The connection of such a copy may have ended since.
+		return isMissing, isMissing
+	}
+	if sawNoPacket := registered.expiresWith(f, now); registered.closing || sawNoPacket {
+		return false, false
 	}
 	copiesTimeLeft := registered.expires.Sub(now)
-	localTimeLeft := timeoutOf(f)
-	if sawNoPacket := registered.expiresWith(f, now); registered.closing || sawNoPacket {
-		return false
-	}
 	if copiesTimeLeft <= copyRenewalThreshold(f) {
-		s.queueSpreadCopy(f, now)
-		return true
+		return true, true
 	}
 	// The copies last long enough, but the packet may have shortened the local timeout. For example, a host that sees only one direction
 	// of a TCP connection gives it five minutes. If the connection then falls idle, the local entry would expire long before the copies.
-	return localTimeLeft < min(localRenewalThreshold(f), copiesTimeLeft)
+	return false, timeoutOf(f) < min(localRenewalThreshold(f), copiesTimeLeft)
 }
 
 // isUnusedCopyFromBeforeRestart reports whether an unregistered flow is a copy from another host that no packet has used here. Such copies

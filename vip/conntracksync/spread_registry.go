@@ -2,7 +2,6 @@ package conntracksync
 
 import (
 	"maps"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,9 +12,6 @@ import (
 // spreadRegistry records the spread flows that this host has sent or received, and when their copies expire.
 type spreadRegistry struct {
 	homeFlows atomic.Int64 // the number of open flows whose home is this host, as of the last sweep
-	// closeMu is held between reading and changing the state of a conntrack entry, because two hosts can report the two FINs of a
-	// connection at the same moment.
-	closeMu sync.Mutex
 
 	mu    sync.Mutex // guards flows
 	flows map[conntrack.Key]registration
@@ -23,13 +19,10 @@ type spreadRegistry struct {
 
 // registration is what the registry knows about one flow. It is separate from the flow's conntrack entry in the kernel.
 type registration struct {
-	sourcePort uint16 // the NAT source port
-	backend    netip.AddrPort
-	closing    bool      // the flow is ending; it stays registered, because this host may still have to report a FIN
-	expires    time.Time // when the copies expire
-	updated    time.Time
-	// lastUse is the time of the last packet before a sweep overwrote the timeout that tells it, or zero.
-	lastUse time.Time
+	id      connectionID
+	closing bool      // the flow is ending; it stays registered, because this host may still have to report a FIN
+	expires time.Time // when the copies expire
+	updated time.Time
 }
 
 // The local entry and the copies count down together, until a packet makes the kernel reset the local timeout.
@@ -37,57 +30,34 @@ func (e registration) expiresWith(local conntrack.Flow, now time.Time) bool {
 	return (e.expires.Sub(now) - timeoutOf(local)).Abs() < timeoutTolerance
 }
 
-func (e registration) describes(f conntrack.Flow) bool {
-	return e.sourcePort == f.Source.Port() && e.backend == f.Backend
-}
-
-// lastSignOfLife is a time at which a TCP connection was known to be open.
-func (e registration) lastSignOfLife() time.Time {
-	if !e.lastUse.IsZero() {
-		return e.lastUse
-	}
-	return e.expires.Add(-spreadLifetime)
-}
-
 // find returns false if the translation differs, because the registration then belongs to another connection from the same client port.
 func (r *spreadRegistry) find(f conntrack.Flow) (registration, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e, found := r.flows[f.Key]
-	return e, found && e.describes(f)
-}
-
-// wasReplacedSince reports whether another connection from the same client port has been registered since that time.
-func (r *spreadRegistry) wasReplacedSince(f conntrack.Flow, since time.Time) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	e, found := r.flows[f.Key]
-	return found && !e.describes(f) && e.updated.After(since)
+	return e, found && e.id == idOf(f)
 }
 
 func (r *spreadRegistry) markOpen(f conntrack.Flow, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.flows == nil {
-		r.flows = map[conntrack.Key]registration{}
-	}
-	r.flows[f.Key] = registration{sourcePort: f.Source.Port(), backend: f.Backend, expires: now.Add(timeoutOf(f)), updated: now}
+	r.flows[f.Key] = registration{id: idOf(f), expires: now.Add(timeoutOf(f)), updated: now}
 }
 
-func (r *spreadRegistry) noteLastUse(f conntrack.Flow, at time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if e, found := r.flows[f.Key]; found {
-		e.lastUse = at
-		r.flows[f.Key] = e
-	}
-}
-
+// markClosing also registers an unknown flow, because a third host's snapshot may still bring its copy.
 func (r *spreadRegistry) markClosing(f conntrack.Flow, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if e, found := r.flows[f.Key]; found && e.describes(f) {
-		r.flows[f.Key] = registration{sourcePort: e.sourcePort, backend: e.backend, closing: true, updated: now}
+	if e, found := r.flows[f.Key]; !found || e.id == idOf(f) {
+		r.flows[f.Key] = registration{id: idOf(f), closing: true, updated: now}
+	}
+}
+
+func (r *spreadRegistry) forget(f conntrack.Flow) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.flows[f.Key].id == idOf(f) {
+		delete(r.flows, f.Key)
 	}
 }
 

@@ -1,12 +1,12 @@
 package conntracksync
 
 import (
+	"errors"
 	"net/netip"
 	"sync"
 	"testing"
 	"time"
 
-	"headgate/test/kit/netns"
 	"headgate/vip/conntrack"
 )
 
@@ -14,36 +14,25 @@ import (
 // FIN to the flow's home, the host that allocated its source port. The home must close the conntrack entry even if it processes both
 // reports concurrently. The test repeats this with many flows to provoke the race.
 func TestFINsFromTwoHostsEndAConnection(t *testing.T) {
-	netns.Require(t)
 	const flows = 500
-	homeHost, replicator := netns.New(t), New(Config{})
-	// The test simulates the two receivers of the reports. Each has its own handle on the home's kernel table.
-	var tables [2]*conntrack.Table
-	for i := range tables {
-		err := homeHost.Do(func() (err error) {
-			tables[i], err = conntrack.Open()
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(tables[i].Close)
-	}
+	l := newSweepLab(t)
+	l.spreadWithHome("owner")
+	inputs := []*receiver{l.receiverFrom("other"), l.receiverFrom("third")}
 	for port := range uint16(flows) {
 		f := flowFrom(20000 + port)
-		if err := replicator.applySpreadRecord(tables[0], opPut, f); err != nil {
+		if err := inputs[0].applyRecord(opPut, f); err != nil {
 			t.Fatal(err)
 		}
 		var receivers sync.WaitGroup
-		for _, table := range tables {
+		for _, input := range inputs {
 			receivers.Go(func() {
-				if err := replicator.applySpreadRecord(table, opFIN, f); err != nil {
+				if err := input.applyRecord(opFIN, f); err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		receivers.Wait()
-		if kernelEntry, found := tables[0].Find(f.Key); !found || kernelEntry.IsOpen() {
+		if kernelEntry, found := l.sender.table.Find(f.Key); !found || kernelEntry.IsOpen() {
 			t.Fatalf("after both FINs the entry is %+v", kernelEntry)
 		}
 	}
@@ -60,10 +49,10 @@ func TestTheEndOfAConnectionSparesItsSuccessor(t *testing.T) {
 	for _, home := range []string{"owner", "other"} {
 		l := newSweepLab(t)
 		l.spreadWithHome(home)
-		l.link.host, l.link.inSync = "other", true
+		l.link.inSync = true
 		reconnected, copiedAgain := withTimeout(flowFrom(1), spreadLifetime), withTimeout(flowFrom(2), spreadLifetime)
 		for _, f := range []conntrack.Flow{reconnected, copiedAgain} {
-			l.must(l.sender.applySpreadRecord(l.sender.table, opPut, f))
+			l.must(l.receiverFrom("other").applyRecord(opPut, f))
 		}
 		l.must(l.sender.table.Renew(withTimeout(reconnected, unacknowledgedTimeout))) // as the packets of a new connection do
 		for f, wantOpen := range map[conntrack.Flow]bool{reconnected: true, copiedAgain: false} {
@@ -83,9 +72,10 @@ func TestACopyReplacesOnlyOlderConnections(t *testing.T) {
 	for _, rival := range []conntrack.Flow{sameClientPort, sameSourcePort} {
 		for age, wantReplaced := range map[time.Duration]bool{0: true, time.Minute: true, 2 * time.Hour: false} {
 			l := newSweepLab(t)
+			l.spreadWithHome("owner")
 			table := l.sender.table
-			l.must(l.sender.applySpreadRecord(table, opPut, withTimeout(flowFrom(1), spreadLifetime-time.Hour)))
-			l.must(l.sender.applySpreadRecord(table, opPut, withTimeout(rival, spreadLifetime-age)))
+			l.must(l.receiverFrom("other").applyRecord(opPut, withTimeout(flowFrom(1), spreadLifetime-time.Hour)))
+			l.must(l.receiverFrom("other").applyRecord(opPut, withTimeout(rival, spreadLifetime-age)))
 			if local, _ := table.Find(rival.Key); (idOf(local) == idOf(rival)) != wantReplaced {
 				t.Errorf("after the copy %+v with the age %s, the entry is %+v", rival, age, local)
 			}
@@ -93,14 +83,42 @@ func TestACopyReplacesOnlyOlderConnections(t *testing.T) {
 	}
 }
 
-// A listing can show an entry that a received copy has replaced since.
-func TestASweepDoesNotSendAReplacedConnection(t *testing.T) {
+// A connection that is too young to be copied is not registered yet.
+func TestASnapshotSparesAConnectionThatHasJustBegun(t *testing.T) {
 	l := newSweepLab(t)
 	l.spreadWithHome("owner")
-	replaced, successor := flowFrom(1), withTimeout(flowFrom(1), spreadLifetime)
-	successor.Source = flowFrom(2).Source
-	l.must(l.sender.table.Add(replaced))
-	l.sender.spreadFlows.markOpen(successor, l.now.Add(time.Millisecond))
-	l.expectSweep(0)
-	l.expectSweep(2*sweepInterval, "P1")
+	young, stale := withTimeout(flowFrom(1), unacknowledgedTimeout), withTimeout(flowFrom(1), spreadLifetime-time.Minute)
+	stale.Source = flowFrom(2).Source
+	l.must(l.sender.table.Add(young))
+	l.deliver(l.receiverFrom("other"), appendRecord(nil, opPut, stale))
+	if _, found := findConnection(l.sender.table, young); !found {
+		t.Error("the stale copy has replaced the connection")
+	}
+}
+
+func TestASuccessorThatHasEndedElsewhereIsNotCopied(t *testing.T) {
+	l := newSweepLab(t)
+	l.spreadWithHome("owner")
+	r, f := l.receiverFrom("other"), withTimeout(flowFrom(1), spreadLifetime)
+	l.deliver(r, appendRecord(appendRecord(nil, opOpened, f), opClosed, f))
+	if l.sender.sendNewSpreadFlow(pendingFlow{Flow: f, seenAfter: time.Now()}, time.Now()); len(l.link.unsent) > 0 {
+		t.Errorf("the sender has sent the record %q", l.link.unsent[0])
+	}
+}
+
+func TestTheHomeKeepsAHalfClosedConnectionForLong(t *testing.T) {
+	l := newSweepLab(t)
+	l.spreadWithHome("owner")
+	r, reported, seenHere := l.receiverFrom("other"), flowFrom(1), flowFrom(2)
+	l.deliver(r, appendRecord(appendRecord(nil, opOpened, reported), opOpened, seenHere))
+	l.deliver(r, appendRecord(nil, opFIN, reported))
+	seenHere, _ = l.sender.table.Find(seenHere.Key)
+	l.must(errors.Join(l.sender.table.RecordFIN(seenHere), l.sender.table.Renew(withTimeout(seenHere, 2*time.Minute))))
+	seenHere.State = finWait
+	l.sender.handleEvent(conntrack.HalfClosed, seenHere, time.Now())
+	for _, f := range []conntrack.Flow{reported, seenHere} {
+		if local, _ := l.sender.table.Find(f.Key); !local.IsHalfClosed() || timeoutOf(local) < conntrack.HalfClosedTimeout-timeoutTolerance {
+			t.Errorf("the entry is %+v", local)
+		}
+	}
 }

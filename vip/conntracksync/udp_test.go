@@ -2,7 +2,6 @@ package conntracksync
 
 import (
 	"errors"
-	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -18,13 +17,11 @@ func udpFlowFrom(port uint16) conntrack.Flow {
 
 // copyTo sends a snapshot of the owner's flows to the standby.
 func (l *sweepLab) copyTo(standby *sweepLab, edge fixedOwner) {
-	l.link.queue = nil
+	l.link.unsent = nil
 	l.now = l.now.Add(2 * snapshotInterval)
-	l.sender.sweepIfDue(l.now)
-	r := &receiver{Replicator: New(Config{Edge: edge}), senderHost: "owner", table: standby.sender.table}
-	for record := range slices.Chunk(l.link.queue, recordBytes) {
-		l.must(r.applyRecord(parseRecord((*[recordBytes]byte)(record))))
-	}
+	l.sender.advanceSweep(l.now)
+	standby.sender.Edge = edge
+	l.deliver(standby.receiverFrom("owner"), l.link.unsent)
 }
 
 // A full table evicts only entries that are not assured.

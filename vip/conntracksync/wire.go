@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"net/netip"
-	"time"
 
 	"headgate/internal/pinnedkey"
 	"headgate/vip/conntrack"
@@ -19,6 +18,10 @@ const (
 	addrPortBytes = 18
 	recordBytes   = 2 + 4*addrPortBytes + 4
 
+	// opOpened and opEnded are events: a TCP handshake, or a FIN or reset, has passed through the sender's kernel.
+	opOpened = 'O'
+	opEnded  = 'Z'
+	// opPut and opDelete say only that the sender has an entry, or no longer has it. An opDelete may have nothing but the key.
 	opPut    = 'P'
 	opDelete = 'D'
 	// opAssure follows the opPut of a long-lived UDP flow of an address with one owner.
@@ -27,29 +30,32 @@ const (
 	// that the connection has ended.
 	opFIN    = 'F'
 	opClosed = 'X'
-	// opMissedEnd reports the end of a TCP connection to a host that was absent. In place of the timeout, it has the milliseconds since the
-	// end. opStart says that the next opPut with its addresses is of a newer connection than any that the receiver has known.
-	opMissedEnd = 'M'
-	opStart     = 'S'
 	// opBind carries a session affinity entry, which ties a client IP to a backend. The client port is 0.
 	opBind = 'B'
 	// A snapshot lists all flows of some service addresses. It consists of one opCover for each of these addresses, one opPut for each flow,
 	// and a final opEnd.
 	opCover = 'C'
 	opEnd   = 'E'
-	// opPing is a keepalive. The receiver acknowledges opPing and opEnd by sending the operation's byte back.
+	// opPing ends a batch, which may be empty. The receiver acknowledges opPing and opEnd by sending the operation's byte back.
 	opPing = '.'
 )
 
-// These are the names for ALPN. Releases up to 0.6 have only oldProtocol, which lacks opMissedEnd and opStart. On a spread address, they
-// take an unknown operation for a sign that the flow is closing, until its next opPut.
+// These are the names for ALPN. Releases up to 0.7 have oldProtocol, which lacks opOpened and opEnded. Release 0.7 also offers
+// "headgate-flows/2", so that name must not be used again.
 const (
-	currentProtocol = "headgate-flows/2"
+	currentProtocol = "headgate-flows/3"
 	oldProtocol     = "headgate-flows/1"
 )
 
-func isToOldRelease(conn *tls.Conn) bool {
-	return conn.ConnectionState().NegotiatedProtocol != currentProtocol
+func convertToOldProtocol(records []byte) {
+	for i := 0; i < len(records); i += recordBytes {
+		switch records[i] {
+		case opOpened:
+			records[i] = opPut
+		case opEnded:
+			records[i] = opDelete
+		}
+	}
 }
 
 func appendRecord(b []byte, op byte, f conntrack.Flow) []byte {
@@ -73,15 +79,6 @@ func parseRecord(b *[recordBytes]byte) (op byte, f conntrack.Flow) {
 		*address = netip.AddrPortFrom(ip, port)
 	}
 	return b[0], f
-}
-
-func appendMissedEnd(b []byte, f conntrack.Flow, age time.Duration) []byte {
-	f.TimeoutSeconds = uint32(max(age, 0).Milliseconds())
-	return appendRecord(b, opMissedEnd, f)
-}
-
-func ageOfMissedEnd(f conntrack.Flow) time.Duration {
-	return time.Duration(f.TimeoutSeconds) * time.Millisecond
 }
 
 var errKeyMismatch = errors.New("the other host has another gossip key")

@@ -1,6 +1,7 @@
 package viplab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -25,6 +26,7 @@ type Host struct {
 	Number     int    // the last part of the host's IP addresses
 	GossipName string // defaults to Name; a test may give two hosts the same name
 	KeyFile    string
+	Binary     string   // of the VIP process; defaults to that of the lab
 	Settings   []string // extra keys for the section vip, such as "priority: 150"
 	// Upgradable must be set before nginx starts if the test calls UpgradeProxy. nginx refuses a binary upgrade while its parent process
 	// is alive, so the lab then starts it from a short-lived shell. Such an nginx is killed only when the test ends.
@@ -64,7 +66,7 @@ func (h *Host) SpawnVIP(t testing.TB) {
 	if err := os.WriteFile(h.configPath(), h.configYAML(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	h.vipProcess = h.Run(t, "vip", h.lab.config.Binary, "vip", "run", "--config", h.configPath())
+	h.vipProcess = h.Run(t, "vip", cmp.Or(h.Binary, h.lab.config.Binary), "vip", "run", "--config", h.configPath())
 }
 
 func (h *Host) configPath() string { return filepath.Join(h.dir, "vip.yaml") }
