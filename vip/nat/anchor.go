@@ -1,15 +1,10 @@
 package nat
 
 import (
-	"encoding/binary"
-	"errors"
 	"net/netip"
-	"slices"
-	"time"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
-	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/forward"
@@ -113,34 +108,8 @@ func (t *table) openAnchor() (err error) {
 	return nil
 }
 
-// addOwnedTable creates the anchor with the owner flag, which needs Linux 5.13. It sends raw netlink messages, because the nftables
-// library cannot set table flags.
+// addOwnedTable creates the anchor with the owner flag, which needs Linux 5.13. The nftables library cannot set table flags.
 func (t *table) addOwnedTable() error {
 	const ownerFlag = 2 // NFT_TABLE_F_OWNER
-	// nftables accepts changes only between the begin and end messages of a batch. The Data of each message starts with a struct nfgenmsg,
-	// whose four bytes are the address family, the version, and a big-endian 16-bit resource ID. In the begin and end messages, the resource
-	// ID names the netfilter subsystem.
-	batchMarker := func(kind netlink.HeaderType) netlink.Message {
-		return netlink.Message{
-			Header: netlink.Header{Type: kind, Flags: netlink.Request},
-			Data:   []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES},
-		}
-	}
-	nfgenmsg := []byte{byte(t.nft.Family), unix.NFNETLINK_V0, 0, 0}
-	name := nfnetlink.Text(unix.NFTA_TABLE_NAME, anchorName)
-	flags := nfnetlink.Attribute(unix.NFTA_TABLE_FLAGS, binary.BigEndian.AppendUint32(nil, ownerFlag)...)
-	const newTableType = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE
-	add := netlink.Message{
-		Header: netlink.Header{
-			Type: newTableType, Flags: netlink.Request | netlink.Acknowledge | netlink.Create,
-		},
-		Data: slices.Concat(nfgenmsg, []byte(name), []byte(flags)),
-	}
-	batchMessages := []netlink.Message{batchMarker(unix.NFNL_MSG_BATCH_BEGIN), add, batchMarker(unix.NFNL_MSG_BATCH_END)}
-	if _, err := t.socket.SendMessages(batchMessages); err != nil {
-		return err
-	}
-	deadlineErr := t.socket.SetDeadline(time.Now().Add(responseTimeout))
-	_, err := t.socket.Receive()
-	return errors.Join(deadlineErr, err)
+	return t.commitRaw(unix.NFT_MSG_NEWTABLE, nfnetlink.Text(unix.NFTA_TABLE_NAME, anchorName), number(unix.NFTA_TABLE_FLAGS, ownerFlag))
 }

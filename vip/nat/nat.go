@@ -247,10 +247,14 @@ func (r *Rules) configure(i int, n *Network) error {
 	}
 	if isNewTable {
 		t.handle = t.readHandle()
+		if err := t.widenMasquerade(); err != nil {
+			return err
+		}
 	}
 	if !r.needsForwarding[i] {
 		return nil
 	}
+	_ = t.updateTimeouts() // A kernel without CONFIG_NF_CONNTRACK_TIMEOUT refuses them, and its sysctls then apply.
 	return r.enableForwarding(i, n, nextChanges, routing)
 }
 

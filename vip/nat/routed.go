@@ -86,7 +86,8 @@ func (t *table) writeSNATToVIP() {
 	}
 	// The remaining VIPs are not spread, so this host has their ports to itself.
 	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16, keepFreePort))
-	// For UDP, set only the source address, and let the kernel choose the port. The connection's original destination is the VIP.
+	addRule(isUDPFromPrivilegedPort(), t.snatToVIP(1, math.MaxUint16, keepFreePort))
+	// For other UDP flows, set only the source address, which is the original destination, and let the kernel choose the port.
 	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.nft.Family), RegAddrMin: regFirst}})
 }
 
@@ -95,30 +96,13 @@ func (t *table) writeSpreadSNAT() {
 	lowest, highest := t.sourcePortRange[0], t.sourcePortRange[1]
 	if lowest == 0 {
 		// SetPorts has not been called yet. Use the host's own address instead, and count the connection as one that a failover would break.
-		addRule(count(unprotectedCounter), part{&expr.Masq{}})
+		addRule(count(unprotectedCounter), goTo(masqueradeChain))
 		return
 	}
 	// A client that reuses its port must not get the same source port again, because the host that sees the replies may still have the entry
 	// of its previous connection.
 	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowest, highest, randomPort))
 	addRule(protocol(unix.IPPROTO_UDP), t.snatToVIP(lowest, highest, keepFreePort))
-}
-
-// portChoice says how source NAT picks a port from its range.
-type portChoice int
-
-const (
-	keepFreePort portChoice = iota // the client's own port, if that is in the range and free
-	randomPort
-)
-
-func (t *table) snatToVIP(lowest, highest uint16, choice portChoice) part {
-	return append(ct(expr.CtKeyDST),
-		&expr.Immediate{Register: regSpare, Data: bigEndian(lowest)}, &expr.Immediate{Register: regSpare + 1, Data: bigEndian(highest)},
-		&expr.NAT{
-			Type: expr.NATTypeSourceNAT, Family: uint32(t.nft.Family), RegAddrMin: regFirst, RegProtoMin: regSpare, RegProtoMax: regSpare + 1,
-			FullyRandom: choice == randomPort,
-		})
 }
 
 func hasDrainMark(kind uint32) part {

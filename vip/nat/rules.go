@@ -108,6 +108,8 @@ func (t *table) writeBase() {
 	t.writeExemption()
 	t.writeScreen()
 	t.writeTranslation()
+	t.writeMasquerade()
+	t.conn.AddChain(&nftables.Chain{Table: t.nft, Name: timeoutChain})
 	t.writeInput()
 }
 
@@ -284,7 +286,8 @@ func (t *table) writeTranslation() {
 func (t *table) writeSourceNATChoice(replyPaths []ReplyPath) {
 	addRule := t.resetBaseChain("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
 	serviceAddress := ct(expr.CtKeyDST)
-	masquerade := part{&expr.Masq{}}
+	masquerade := goTo(masqueradeChain)
+	addRule(isServiceFlow(), opensTCP(), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: timeoutChain}})
 	t.addEventMaskRule(addRule, openEvents, isServiceFlow(), opensTCP())
 	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade) // the client is this host itself
 	// If a connection may use the VIP as its source, the service's chain "pick" has set the bit Active in its conntrack mark. Masquerade all

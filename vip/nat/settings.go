@@ -2,6 +2,7 @@ package nat
 
 import (
 	"errors"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -149,7 +150,7 @@ func (r *Rules) SettingsChanged() bool {
 		if isOffSomewhere || scopeChanged {
 			return true
 		}
-		if sysctl(liberalKey) == "0" || t.sourceRoutingChanged(r.lastNetwork[i]) {
+		if sysctl(liberalKey) == "0" || !maps.Equal(t.timeouts, wantedTimeouts()) || t.sourceRoutingChanged(r.lastNetwork[i]) {
 			return true
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
@@ -54,6 +55,7 @@ type table struct {
 	drainable  map[string]bool
 	forwarding forwardingScope
 	replyPaths []ReplyPath
+	timeouts   expr.CtStatePolicyTimeout // as updateTimeouts has last tried to install them
 
 	bgpAddresses  []addrRange
 	ecmpAddresses []addrRange

@@ -1,0 +1,65 @@
+package nat
+
+import (
+	"math"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"headgate/vip/nfnetlink"
+)
+
+// masqueradeChain makes the host's own address the NAT source.
+const masqueradeChain = "own_address"
+
+// portChoice says how source NAT picks a port from its range.
+type portChoice int
+
+const (
+	keepFreePort portChoice = iota // the client's own port, if that is in the range and free
+	randomPort
+)
+
+// isUDPFromPrivilegedPort matches the flows that need an explicit range of source ports. Without one, the kernel maps a port below 1024 to
+// one of at most 511 similar ports, and drops further flows. Devices send syslog, NTP and IKE from such ports. Their range must include the
+// low ports, so that a free one is kept.
+func isUDPFromPrivilegedPort() part {
+	const firstUnprivileged = 1024
+	return append(protocol(unix.IPPROTO_UDP), compare(loadPort(source, regFirst), expr.CmpOpLt, bigEndian(firstUnprivileged)...)...)
+}
+
+func loadPortRange(lowest, highest uint16) part {
+	return part{&expr.Immediate{Register: regSpare, Data: bigEndian(lowest)}, &expr.Immediate{Register: regSpare + 1, Data: bigEndian(highest)}}
+}
+
+func (t *table) snatToVIP(lowest, highest uint16, choice portChoice) part {
+	return slices.Concat(ct(expr.CtKeyDST), loadPortRange(lowest, highest), part{&expr.NAT{
+		Type: expr.NATTypeSourceNAT, Family: uint32(t.nft.Family), RegAddrMin: regFirst, RegProtoMin: regSpare, RegProtoMax: regSpare + 1,
+		FullyRandom: choice == randomPort,
+	}})
+}
+
+func (t *table) writeMasquerade() {
+	addRule := t.resetChain(&nftables.Chain{Name: masqueradeChain})
+	addRule(part{&expr.Masq{}})
+}
+
+// widenMasquerade puts the rule for privileged UDP ports at the head of masqueradeChain, which must have been committed. The nftables library
+// omits the flag without which the kernel ignores the port range of a masquerade.
+func (t *table) widenMasquerade() error {
+	var expressions []nfnetlink.Attributes
+	for _, e := range slices.Concat(isUDPFromPrivilegedPort(), loadPortRange(1, math.MaxUint16)) {
+		encoded, err := expr.Marshal(byte(t.nft.Family), e)
+		if err != nil {
+			return err
+		}
+		expressions = append(expressions, nfnetlink.Nested(unix.NFTA_LIST_ELEM, encoded))
+	}
+	masquerade := nfnetlink.Nested(unix.NFTA_LIST_ELEM, nfnetlink.Text(unix.NFTA_EXPR_NAME, "masq"), nfnetlink.Nested(unix.NFTA_EXPR_DATA,
+		number(unix.NFTA_MASQ_FLAGS, unix.NF_NAT_RANGE_PROTO_SPECIFIED),
+		number(unix.NFTA_MASQ_REG_PROTO_MIN, regSpare), number(unix.NFTA_MASQ_REG_PROTO_MAX, regSpare+1)))
+	return t.commitRaw(unix.NFT_MSG_NEWRULE, nfnetlink.Text(unix.NFTA_RULE_TABLE, TableName),
+		nfnetlink.Text(unix.NFTA_RULE_CHAIN, masqueradeChain), nfnetlink.Nested(unix.NFTA_RULE_EXPRESSIONS, append(expressions, masquerade)...))
+}
