@@ -55,14 +55,15 @@ type Balancer struct {
 
 	mu          sync.Mutex // guards the fields below
 	results     map[netip.AddrPort]checkResult
-	credentials *credentials // nil if the checks are anonymous
+	hasPassed   map[netip.AddrPort]bool // at any time since the start
+	credentials *credentials            // nil if the checks are anonymous
 }
 
-// New returns a Balancer for a valid configuration. All endpoints count as healthy until Run has checked them.
+// New returns a Balancer for a valid configuration. All endpoints are used until one has passed a check.
 func New(c config.ControlPlane, log *slog.Logger) *Balancer {
 	b := &Balancer{
 		vip: c.VIP(), apiPort: uint16(c.Port), endpoints: c.Endpoints(),
-		changed: make(chan struct{}, 1), results: map[netip.AddrPort]checkResult{},
+		changed: make(chan struct{}, 1), results: map[netip.AddrPort]checkResult{}, hasPassed: map[netip.AddrPort]bool{},
 	}
 	b.checker = healthcheck.New(healthcheck.Config{Probe: b.probe, Logger: log})
 	check := &compose.Check{
@@ -110,7 +111,7 @@ func (b *Balancer) AddTo(desired forward.Desired) forward.Desired {
 // selectPeers falls back to unready endpoints, because an unready server is better than none: kubeadm talks to the first API server while
 // it starts, and an administrator needs one to repair the cluster.
 func (b *Balancer) selectPeers(port uint16) []forward.Peer {
-	var healthy, slowOrRecovering, connectedButUnready, all []forward.Peer
+	var healthy, unproven, slowOrRecovering, connectedButUnready, all []forward.Peer
 	for _, endpoint := range b.endpoints {
 		if endpoint.Port() != port {
 			continue
@@ -119,8 +120,10 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 		all = append(all, peer)
 		last := b.lastResult(endpoint)
 		switch {
-		case !b.isDown(endpoint):
+		case !b.isDown(endpoint) && b.hasEverPassed(endpoint):
 			healthy = append(healthy, peer)
+		case !b.isDown(endpoint): // The node may not exist yet.
+			unproven = append(unproven, peer)
 		case last.succeededOrWasLate():
 			slowOrRecovering = append(slowOrRecovering, peer)
 		case last.connected:
@@ -130,6 +133,8 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 	switch {
 	case len(healthy) > 0:
 		return healthy
+	case len(unproven) > 0:
+		return unproven
 	case len(slowOrRecovering) > 0:
 		return slowOrRecovering
 	case len(connectedButUnready) > 0:
@@ -140,6 +145,12 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 
 func (b *Balancer) isDown(endpoint netip.AddrPort) bool {
 	return slices.ContainsFunc(b.checker.Verdicts(), func(v snapshot.Verdict) bool { return v.Address == endpoint })
+}
+
+func (b *Balancer) hasEverPassed(endpoint netip.AddrPort) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.hasPassed[endpoint]
 }
 
 func (b *Balancer) lastResult(endpoint netip.AddrPort) checkResult {
@@ -189,7 +200,11 @@ func (b *Balancer) probe(ctx context.Context, endpoint netip.AddrPort) error {
 	defer b.mu.Unlock()
 	// The checker signals only changes between healthy and down. Signal the finer changes that selectPeers depends on.
 	previous := b.results[endpoint]
-	if previous.connected != result.connected || previous.succeededOrWasLate() != result.succeededOrWasLate() {
+	isFirstPass := result.err == nil && !b.hasPassed[endpoint]
+	if isFirstPass {
+		b.hasPassed[endpoint] = true
+	}
+	if isFirstPass || previous.connected != result.connected || previous.succeededOrWasLate() != result.succeededOrWasLate() {
 		wakeup.Send(b.changed)
 	}
 	b.results[endpoint] = result

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"strconv"
 	"testing"
 	"time"
 
@@ -53,5 +54,27 @@ func TestStoppingServerIsAvoidedWhileAllServersAreSlow(t *testing.T) {
 	})
 	if !onlyReadyServerUsed {
 		t.Errorf("connections go to %v, want only %v; status: %v; Run returned %v", b.selectPeers(ready.Port()), ready, b.Status(), err)
+	}
+}
+
+func TestUncheckedServersAreUsedOnlyWhileNoneIsReady(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer server.Close()
+	ready := netip.MustParseAddrPort(server.Listener.Addr().String())
+	absent := netip.MustParseAddrPort("127.0.0.22:" + strconv.Itoa(int(ready.Port())))
+	nodes := []string{ready.Addr().String(), absent.Addr().String(), "127.0.0.23"}
+	b := New(config.ControlPlane{Address: "192.0.2.9", Nodes: nodes, Port: int(ready.Port())}, slog.New(slog.DiscardHandler))
+	if peers := b.selectPeers(ready.Port()); len(peers) != len(nodes) {
+		t.Errorf("before any check, connections go to %v", peers)
+	}
+	if b.probe(t.Context(), absent) == nil { // One failure does not mark a server as down.
+		t.Fatalf("%s has passed its check", absent)
+	}
+	must(t, b.probe(t.Context(), ready))
+	if peers := b.selectPeers(ready.Port()); len(peers) != 1 || peers[0].Address != ready {
+		t.Errorf("connections go to %v, want only %v", peers, ready)
+	}
+	if len(b.changed) == 0 {
+		t.Error("the change is not signalled")
 	}
 }
