@@ -195,8 +195,9 @@ func (ss *serviceState) mayHaveStaleFlows(old *serviceState) bool {
 }
 
 func losesEndpoints(before, after *forward.Service) bool {
-	return !slices.Equal(before.BypassedNodePorts, after.BypassedNodePorts) ||
-		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !after.HasPeer(p.Address) })
+	isLost := func(a netip.AddrPort) bool { return !after.KeepsFlowsTo(a) }
+	return slices.ContainsFunc(before.Lingering, isLost) ||
+		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return isLost(p.Address) })
 }
 
 func (ss *serviceState) serviceOf(f conntrack.Flow) *forward.Service {

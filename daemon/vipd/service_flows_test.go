@@ -18,16 +18,16 @@ import (
 
 func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 	var (
-		client           = netip.MustParseAddrPort("198.51.100.7:40000")
-		hostAddress      = netip.MustParseAddrPort("192.0.2.2:40000")
-		forwarded        = netip.MustParseAddrPort("192.0.2.10:53")
-		local            = netip.MustParseAddrPort("192.0.2.10:443")
-		formerGateway    = netip.MustParseAddrPort("192.0.2.10:80")
-		removedPort      = netip.MustParseAddrPort("192.0.2.10:25")
-		removedVIP       = netip.MustParseAddrPort("192.0.2.11:53")
-		pod              = netip.MustParseAddrPort("10.244.1.2:53")
-		removedPod       = netip.MustParseAddrPort("10.244.2.2:53")
-		bypassedNodePort = netip.MustParseAddrPort("10.50.0.11:30053")
+		client        = netip.MustParseAddrPort("198.51.100.7:40000")
+		hostAddress   = netip.MustParseAddrPort("192.0.2.2:40000")
+		forwarded     = netip.MustParseAddrPort("192.0.2.10:53")
+		local         = netip.MustParseAddrPort("192.0.2.10:443")
+		formerGateway = netip.MustParseAddrPort("192.0.2.10:80")
+		removedPort   = netip.MustParseAddrPort("192.0.2.10:25")
+		removedVIP    = netip.MustParseAddrPort("192.0.2.11:53")
+		pod           = netip.MustParseAddrPort("10.244.1.2:53")
+		removedPod    = netip.MustParseAddrPort("10.244.2.2:53")
+		lingeringPod  = netip.MustParseAddrPort("10.244.3.2:53")
 	)
 	state := serviceState{
 		placement: &placement{edgeAddresses: map[netip.Addr]bool{forwarded.Addr(): true, hostAddress.Addr(): true}},
@@ -35,7 +35,7 @@ func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 	}
 	for _, transport := range []model.Transport{model.TCP, model.UDP} {
 		state.services[forward.Key{Address: forwarded, Transport: transport}] = &forward.Service{
-			Peers: []forward.Peer{{Address: pod}}, BypassedNodePorts: []netip.AddrPort{bypassedNodePort},
+			Peers: []forward.Peer{{Address: pod}}, Lingering: []netip.AddrPort{lingeringPod},
 		}
 	}
 	state.ingressPorts, state.network = []uint16{formerGateway.Port()}, &nat.Network{Pooled: []netip.Addr{formerGateway.Addr()}}
@@ -61,7 +61,7 @@ func TestWhichFlowsAreDeletedAfterAChangeOfServices(t *testing.T) {
 		"connecting to a listed pod":                 {tcp(conntrack.SynSent, forwarded, forwarded, pod), false},
 		"UDP to a removed pod":                       {udp(removedPod), true},
 		"UDP to a listed pod":                        {udp(pod), false},
-		"UDP to a bypassed NodePort":                 {udp(bypassedNodePort), false},
+		"UDP to a terminating pod":                   {udp(lingeringPod), false},
 		"to a removed port":                          {tcp(conntrack.Established, removedPort, hostAddress, pod), true},
 		"to a removed VIP":                           {tcp(conntrack.Established, removedVIP, removedVIP, pod), true},
 		"to an address that is not the edge's":       {tcp(conntrack.Established, removedVIP, hostAddress, pod), false},
@@ -107,5 +107,15 @@ func TestAHostIgnoresCopiesOfItsOwnUDPFlows(t *testing.T) {
 		if got := state.ignoresCopy(f); got != want {
 			t.Errorf("the copy of a flow from %s is ignored: %t, want %t", client, got, want)
 		}
+	}
+}
+
+func TestFlowsAreScannedWhenATerminatingPodGoes(t *testing.T) {
+	old, next := netip.MustParseAddrPort("10.244.1.2:53"), netip.MustParseAddrPort("10.244.2.2:53")
+	before := &forward.Service{Peers: []forward.Peer{{Address: old}}}
+	during := &forward.Service{Peers: []forward.Peer{{Address: next}}, Lingering: []netip.AddrPort{old}}
+	after := &forward.Service{Peers: during.Peers}
+	if losesEndpoints(before, during) || !losesEndpoints(during, after) || !losesEndpoints(before, after) {
+		t.Error("want a scan when the pod stops serving, and none when it begins to terminate")
 	}
 }

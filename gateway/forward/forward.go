@@ -42,9 +42,9 @@ type Service struct {
 	// Shares splits the connections among several backends or clusters by weight. Peers then includes the peers of all shares.
 	// A peer that belongs to no share gets no new clients.
 	Shares []Share `json:"shares,omitempty"`
-	// BypassedNodePorts are former peers: NodePorts that are no longer needed, because this host now reaches the pods directly.
-	// They get no new connections, but keep their existing UDP flows.
-	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
+	// Lingering lists former peers, such as terminating pods, that keep their UDP flows. It is sorted. Stored files and older releases know
+	// it by its JSON name.
+	Lingering []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 	// AffinityTimeout is how long a client stays with its peer after its last new connection.
 	AffinityTimeout time.Duration `json:"affinity,omitempty"`
 	// If Restricted is set, only clients in Sources may connect.
@@ -76,7 +76,7 @@ func (s *Service) Equal(o *Service) bool {
 	}
 	sameShare := func(a, b Share) bool { return a.Weight == b.Weight && slices.Equal(a.Peers, b.Peers) }
 	return slices.Equal(s.Peers, o.Peers) &&
-		slices.Equal(s.BypassedNodePorts, o.BypassedNodePorts) &&
+		slices.Equal(s.Lingering, o.Lingering) &&
 		slices.EqualFunc(s.Shares, o.Shares, sameShare)
 }
 
@@ -95,7 +95,8 @@ func (s *Service) HasPeer(peer netip.AddrPort) bool {
 
 // KeepsFlowsTo reports whether existing UDP flows may stay with an address.
 func (s *Service) KeepsFlowsTo(address netip.AddrPort) bool {
-	return s.HasPeer(address) || slices.Contains(s.BypassedNodePorts, address)
+	_, lingers := slices.BinarySearchFunc(s.Lingering, address, netip.AddrPort.Compare)
+	return lingers || s.HasPeer(address)
 }
 
 // Desired is everything that the VIP process should forward.
@@ -132,8 +133,8 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 		}
 		backends := stream.AllBackends()
 		service.setPeers(m, backends, MaxPeers)
-		nodePorts := m.BypassedNodePorts(stream)
-		service.BypassedNodePorts = nodePorts[:min(len(nodePorts), MaxPeers)]
+		lingering := m.Lingering(stream)
+		service.Lingering = lingering[:min(len(lingering), MaxPeers)]
 		// Each service has a hash table in kernel memory, and more peers need more slots. Once a namespace has used up its budget of slots, each
 		// of its further services is cut down to smallTablePeers (16) peers.
 		slotsByNamespace[stream.Namespace] += service.SlotCount()

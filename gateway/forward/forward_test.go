@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -158,5 +159,30 @@ func TestSlotsAreStable(t *testing.T) {
 	}
 	if sum := crc32.ChecksumIEEE(fmt.Append(nil, before)); sum != 0xf535002e {
 		t.Errorf("checksum %#x: hosts of other releases would choose other peers", sum)
+	}
+}
+
+func TestUDPFlowsStayWithATerminatingPodWhileItServes(t *testing.T) {
+	ready, terminating, failing := addrPort("10.0.0.3:53"), addrPort("10.0.0.2:53"), addrPort("10.0.0.1:53")
+	pods := []model.Peer{{Address: failing, Draining: true, Down: true}, {Address: terminating, Draining: true}, {Address: ready}}
+	for _, transport := range []model.Transport{model.UDP, model.TCP} {
+		key := Key{addrPort("192.0.2.1:53"), transport}
+		s := Plan(&model.Model{
+			Streams:   []*model.Stream{{Address: key.Address, Transport: transport, Upstream: "a"}},
+			Upstreams: sorted.Of(&model.Upstream{ID: "a", Peers: pods}),
+		}).Services[key]
+		if len(s.Peers) != 1 || !s.HasPeer(ready) {
+			t.Errorf("%s: new flows go to %v", transport, s.Peers)
+		}
+		// An unanswered SYN is better off with a ready pod, and an established connection stays anyway.
+		isUDP := transport == model.UDP
+		if s.KeepsFlowsTo(terminating) != isUDP || s.KeepsFlowsTo(failing) {
+			t.Errorf("%s: flows stay with %v", transport, s.Lingering)
+		}
+		var direct Direct
+		direct.SetNodes(pods, key)
+		if len(direct.Nodes) != 1 || slices.Equal(direct.Lingering, []netip.Addr{terminating.Addr()}) != isUDP {
+			t.Errorf("%s with direct server return: %+v", transport, direct)
+		}
 	}
 }

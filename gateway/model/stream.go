@@ -125,25 +125,28 @@ type ServiceAddress struct {
 	Interface string `json:"Interface"`
 }
 
-// BypassedNodePorts returns the sorted NodePorts that get no new UDP flows from s, but whose existing flows must be kept.
-//
-// Such flows are left from a time when the gateway reached a pod through the NodePort on its node. The gateway has since switched to the
-// pod's own IP, but the flows stay valid for as long as that pod is healthy.
-func (m *Model) BypassedNodePorts(s *Stream) []netip.AddrPort {
+// Lingering returns the sorted addresses that keep their UDP flows from s, even if they get no new ones:
+//   - Pods that are terminating, but still serve.
+//   - The NodePorts through which this host reached its pods before it switched to their own IPs.
+func (m *Model) Lingering(s *Stream) []netip.AddrPort {
 	if s.Transport != UDP {
 		return nil
 	}
-	var nodePorts []netip.AddrPort
+	var addresses []netip.AddrPort
 	for _, backend := range s.AllBackends() {
 		u := m.UpstreamNamed(backend.Upstream)
 		for _, p := range u.Peers {
-			nodePort, hasNodePort := u.NodePorts[p.Address]
-			isHealthy := !p.Down && !p.Draining
-			if hasNodePort && isHealthy {
-				nodePorts = append(nodePorts, nodePort)
+			if p.Down {
+				continue
+			}
+			if p.Draining {
+				addresses = append(addresses, p.Address)
+			}
+			if nodePort, found := u.NodePorts[p.Address]; found {
+				addresses = append(addresses, nodePort)
 			}
 		}
 	}
-	slices.SortFunc(nodePorts, netip.AddrPort.Compare)
-	return slices.Compact(nodePorts)
+	slices.SortFunc(addresses, netip.AddrPort.Compare)
+	return slices.Compact(addresses)
 }

@@ -238,6 +238,9 @@ func (manager *Manager) runCheck(ctx context.Context, j job) {
 	if portCheckPassed && sourceCheck != nil {
 		sourceCheck.anyServicePort = j.serviceAddress // let the source check use a port that is known to respond
 	}
+	if portCheckPassed {
+		manager.notePassedPortCheck(j.serviceAddress)
+	}
 	wasExcluded := c.excluded
 	c.running = false
 	c.recordOutcome(result, time.Now())

@@ -87,6 +87,7 @@ type port struct {
 	dsrEnabled   bool
 	nodeChoice   nodeChoice
 	drain        drainState
+	modeChange   modeChange
 	// adapted is the version of the service that Adapt has last returned, and installed is the version in the kernel. Each is nil if that
 	// version has no DSR rules.
 	adapted, installed         *forward.Service
@@ -162,6 +163,7 @@ func (manager *Manager) Adapt(
 	pins := map[forward.Key]*Pins{}
 	for i, key := range slices.SortedFunc(maps.Keys(manager.ports), forward.Key.Compare) {
 		p := manager.ports[key]
+		p.modeChange.observe(services[key], time.Now())
 		p.service = services[key]
 		adapted := *p.service
 		p.requestedDSR = adapted.Direct
@@ -188,6 +190,9 @@ func (manager *Manager) switchDSR(key forward.Key, p *port) {
 		p.pendingScans = scansAfterChange
 		p.drain = drainState{turnedOffAt: time.Now()}
 	}
+	if enable && !p.dsrEnabled {
+		p.modeChange.noteStart(time.Now())
+	}
 	p.dsrEnabled = enable
 	// If a draining port has no turnedOffAt, DSR was turned off before this process started. Other hosts may still have DSR connections, so
 	// count the draining from now.
@@ -204,12 +209,18 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 	} else {
 		p.nodeChoice = nodeChoice{}
 	}
+	if probes.haveAllAnswered(nodes, key.Address.Addr()) || p.modeChange.isOverdue(time.Now()) {
+		p.modeChange.until = time.Time{}
+	}
+	if p.modeChange.isUnderWay() {
+		nodes, s.Masquerade = nil, true
+	}
 	// If no node is usable, new connections fall back to NAT. NAT normally uses the service address as the source of the packets, but the
 	// nodes may drop those, because they regard that address as their own. Masquerade makes NAT use this host's own address instead.
 	s.Masquerade = s.Masquerade || p.nodeChoice.fallsBackToNAT
 
 	if len(nodes) > 0 {
-		s.Direct = &forward.Direct{On: true, Nodes: nodes}
+		s.Direct = &forward.Direct{On: true, Nodes: nodes, Lingering: p.requestedDSR.Lingering}
 		p.adapted = s
 		return
 	}
@@ -300,6 +311,7 @@ func (manager *Manager) Run(ctx context.Context) error {
 		}
 		manager.mu.Lock()
 		checksum := manager.stateChecksum()
+		manager.kernelNeedsUpdate = manager.kernelNeedsUpdate || manager.anyModeChangeIsOverdue(time.Now())
 		// kernelNeedsUpdate is also set whenever a host joins or leaves the group. Ignore the flag if this host does not use DSR.
 		hasState := len(manager.ports)+len(manager.pinStore.pinsByPort) > 0
 		hadStateInLastRound := lastChecksum != ""

@@ -126,9 +126,10 @@ func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (c
 func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 	isAffinityEntry := f.Hash&ClientBit != 0
 	if !s.Direct.Has(f.Node) {
-		// The flow's node gets no new flows any more, so no hash selects it. A TCP connection would break if it moved, but a UDP flow or a
-		// client's affinity can go to another node.
-		return s.Transport == model.TCP && !isAffinityEntry
+		// The flow's node gets no new flows any more, so no hash selects it. A TCP connection would break if it moved. A UDP flow
+		// stays only while its pod serves, and a client's affinity can go to another node.
+		mustStay := s.Transport == model.TCP || slices.Contains(s.Direct.Lingering, f.Node)
+		return mustStay && !isAffinityEntry
 	}
 	if s.AffinityTimeout > 0 && !isAffinityEntry {
 		return false // The flow follows the affinity entry of its client, which gets a pin if it needs one.

@@ -121,6 +121,7 @@ func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 				verdict.Obstacle = blockedBy.message
 			}
 		}
+		verdict.Starting = (verdict.Ready && p.modeChange.nodesLackAddress) || (p.dsrEnabled && p.modeChange.isUnderWay())
 		verdict.InUse = manager.inUse(key, p)
 		verdict.FailingNodes = p.nodeChoice.excluded
 		verdict.Fault = p.nodeChoice.reason

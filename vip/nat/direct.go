@@ -29,6 +29,8 @@ import (
 const (
 	// directMap is the verdict map from a service port to its fast path, the chain "known".
 	directMap = "direct"
+	// lingeringSet has the nodes that keep their UDP flows, but get no new ones. It exists only while there are any.
+	lingeringSet = "lingering"
 	// These are the idle timeouts in the flow table.
 	openTimeout  = 3 * time.Hour    // for an open TCP connection; longer than TCP's default keepalive time
 	briefTimeout = dsr.BriefTimeout // for a TCP connection that is opening or closing
@@ -91,6 +93,9 @@ func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []s
 		slotCount: len(slots),
 	}
 	sets := append(p.writeSets(slots), p.objectName(nodesMap), p.objectName(pinsMap))
+	if len(s.Direct.Lingering) > 0 {
+		sets = append(sets, p.writeLingeringSet())
+	}
 	p.writeHandOver()
 	p.writeSend()
 	p.writeFastPath()
@@ -148,6 +153,23 @@ func (p directPort) writeSets(slots []netip.AddrPort) []string {
 	p.addElements(p.readySet, readyElements...)
 	p.addElements(p.slotsMap, slotElements...)
 	return []string{p.objectName(flowsMap), p.objectName("closing"), p.readySet, p.slotsMap}
+}
+
+func (p directPort) writeLingeringSet() (name string) {
+	name = p.objectName(lingeringSet)
+	p.addSet(&nftables.Set{Name: name, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian})
+	p.conn.FlushSet(p.set(name))
+	for _, node := range p.Direct.Lingering {
+		p.addElements(name, nftables.SetElement{Key: nativeEndian(p.dsrStateByPort[p.Key].marks[node])})
+	}
+	return name
+}
+
+// keepOnLingeringNode adds the rule for a UDP flow that the named map leads to such a node. The packet must have the flow's hash.
+func (p directPort) keepOnLingeringNode(addRule func(...part), mapName string) {
+	if len(p.Direct.Lingering) > 0 {
+		addRule(lookupNode(p.objectName(mapName)), inSet(loadNodeNumber(regFirst), p.objectName(lingeringSet)), goTo(p.objectName("send")))
+	}
 }
 
 func (p directPort) nodeBySlot(c clientFields) part {
@@ -263,11 +285,12 @@ func (p directPort) writeFastPath() {
 		addRule(notInSet(p.loadIP(source, regFirst), p.objectName("sources")), accept())
 	}
 	// A TCP connection stays on its node. continuesTCP leaves out the opening SYN, which takes the slow path. A UDP flow stays on its node
-	// only while that node is ready.
+	// only while that node is ready or lingers.
 	if p.Transport == model.TCP {
 		addRule(continuesTCP(), p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), goTo(p.objectName("send")))
 	} else {
 		addRule(p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), p.nodeIsReady(), goTo(p.objectName("send")))
+		p.keepOnLingeringNode(addRule, flowsMap)
 	}
 }
 
@@ -291,6 +314,10 @@ func (p directPort) writeSlowPath() {
 			addRule(continuesTCP(), lookupNode(mapName), send)
 		}
 		addRule(startsFlow, p.changeClosingSet(dynsetDelete, 0)) // a new connection may reuse the port of a closed one
+	} else {
+		// The fast path has missed the flow if its hook is being rewritten.
+		p.keepOnLingeringNode(addRule, flowsMap)
+		p.keepOnLingeringNode(addRule, pinsMap)
 	}
 	// Without ready nodes, the chain ends here. It forgets the flow, and the packet returns to the service's filter chain.
 	if len(p.Direct.Nodes) == 0 {

@@ -56,6 +56,9 @@ func (t *table) writePins(s *forward.Service) {
 	for _, n := range s.Direct.Nodes {
 		t.ensureMark(s.Key, n.Address.Addr())
 	}
+	for _, node := range s.Direct.Lingering {
+		t.ensureMark(s.Key, node)
+	}
 	// The same pointer means that the pins are unchanged. Otherwise write only the difference.
 	if wantedPins == inKernel.pins {
 		return

@@ -97,6 +97,9 @@ func serviceWithFeatures(address netip.AddrPort, features int) *forward.Service 
 		s.Direct = &forward.Direct{}
 	}
 	if has(withDSR) {
+		if has(withUDP) {
+			s.Direct.Lingering = []netip.Addr{ip.Next()}
+		}
 		for _, p := range s.Peers {
 			s.Direct.Nodes = append(s.Direct.Nodes, forward.Peer{Address: netip.AddrPortFrom(p.Address.Addr(), 0), Weight: 1})
 		}

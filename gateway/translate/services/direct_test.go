@@ -91,6 +91,33 @@ var statusWithVIPMode = snapshot.AddressStatus{
 	Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true,
 }
 
+func TestAPortIsNotShownAsDirectWhileItWaitsForTheNodes(t *testing.T) {
+	c := newDirectService(t)
+	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, Starting: true}})
+	c.expect("x .1:25")
+	if d := c.build().DirectReturn; d.Serves(smtp) || !d.Ports[smtp].On || d.Obstacles[smtp] == "" {
+		t.Errorf("got %+v, want a port that is turned on, with the reason why it still uses NAT", d)
+	}
+}
+
+func TestARolloutKeepsTheUDPFlowsOfAPodThatStillServes(t *testing.T) {
+	c := newDirectLAN(t)
+	c.applyLoadBalancer("x", "", "ports: [{port: 7777, protocol: UDP}]")
+	game := forward.Key{Address: netip.MustParseAddrPort("192.0.2.1:7777"), Transport: model.UDP}
+	oldPod := netip.MustParseAddrPort("10.1.0.1:8080")
+	for conditions, wantKept := range map[string]bool{
+		"{ready: false, serving: true, terminating: true}":   true,
+		"{ready: false, serving: false, terminating: true}":  false,
+		"{ready: false, serving: false, terminating: false}": false,
+	} {
+		c.applyEndpointSlice("x", "x", "{port: 8080, protocol: UDP}",
+			"{addresses: [10.1.0.1], nodeName: n1, conditions: "+conditions+"}, {addresses: [10.1.0.2], nodeName: n2}")
+		if s := forward.Plan(c.expect("x .1:7777/udp")).Services[game]; s.KeepsFlowsTo(oldPod) != wantKept || s.HasPeer(oldPod) {
+			t.Errorf("%s: got %+v", conditions, s)
+		}
+	}
+}
+
 // First one node fails its probes and is left out. Then the whole port falls back from DSR to NAT (masquerading).
 func TestFailingNodesAreReported(t *testing.T) {
 	c := newDirectService(t)

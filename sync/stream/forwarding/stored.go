@@ -32,6 +32,7 @@ func WithoutPeers(d forward.Desired, excluded map[netip.AddrPort]bool) forward.D
 	for key, service := range d.Services {
 		filtered := *service // service.Shares, the weighted backends, can stay as they are: they apply only to endpoints that are in Peers.
 		filtered.Peers = slices.DeleteFunc(slices.Clone(service.Peers), func(p forward.Peer) bool { return excluded[p.Address] })
+		filtered.Lingering = slices.DeleteFunc(slices.Clone(service.Lingering), func(a netip.AddrPort) bool { return excluded[a] })
 		d.Services[key] = &filtered
 	}
 	return d
@@ -47,10 +48,11 @@ func WithEndpointsFrom(stored, current forward.Desired) forward.Desired {
 			continue
 		}
 		refreshed := *service
-		refreshed.Peers, refreshed.Shares, refreshed.BypassedNodePorts = now.Peers, now.Shares, now.BypassedNodePorts
+		refreshed.Peers, refreshed.Shares, refreshed.Lingering = now.Peers, now.Shares, now.Lingering
 		if service.Direct != nil && now.Direct != nil {
 			refreshed.Direct = new(*service.Direct)
-			refreshed.Direct.Nodes, refreshed.Direct.Controls = now.Direct.Nodes, now.Direct.Controls
+			refreshed.Direct.Nodes, refreshed.Direct.Lingering = now.Direct.Nodes, now.Direct.Lingering
+			refreshed.Direct.Controls = now.Direct.Controls
 		}
 		stored.Services[key] = &refreshed
 	}

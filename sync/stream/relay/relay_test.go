@@ -217,8 +217,8 @@ func TestServerNames(t *testing.T) {
 }
 
 // A stream switches from a NodePort to the pod's own address. New UDP sessions must go to the pod. An open session must stay with the
-// NodePort for as long as BypassedNodePorts lists it.
-func TestUDPSessionStaysWithABypassedNodePort(t *testing.T) {
+// NodePort for as long as Lingering lists it.
+func TestUDPSessionStaysWithALingeringPeer(t *testing.T) {
 	env := startRelay(t, 100)
 	nodePort, pod := env.startUDPPod("node"), env.startUDPPod("pod")
 	s := env.newStream(model.UDP, nodePort)
@@ -227,12 +227,12 @@ func TestUDPSessionStaysWithABypassedNodePort(t *testing.T) {
 	env.sendAndExpect(c, "1", "node1")
 
 	s.Peers = peersAt(pod)
-	s.BypassedNodePorts = []netip.AddrPort{nodePort}
+	s.Lingering = []netip.AddrPort{nodePort}
 	env.load(s)
 	env.sendAndExpect(c, "2", "node2")
 	env.sendAndExpect(env.dial(s), "3", "pod3")
 
-	s.BypassedNodePorts = nil
+	s.Lingering = nil
 	env.load(s)
 	env.sendAndExpect(c, "4", "pod4")
 }

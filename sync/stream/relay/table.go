@@ -45,9 +45,8 @@ type Stream struct {
 	// Peers is still filled in that case, because a relay of an older release, which ignores Clusters, may read this Table during an upgrade.
 	// Peers then has only the endpoints of the clusters that get new traffic.
 	Clusters []Cluster `json:"clusters,omitempty"`
-	// BypassedNodePorts get no new traffic, but keep their existing UDP sessions. A NodePort is listed here once the gateway reaches the pods
-	// behind it directly.
-	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
+	// Lingering lists former peers, such as terminating pods, that keep their UDP sessions. Older releases know it by its JSON name.
+	Lingering []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 
 	// Backends is set for a route with weighted backends, and then replaces SendProxy, Affinity and Peers.
 	// A relay of an older release ignores it, finds no peers, and rejects connections (fail closed).
@@ -116,7 +115,7 @@ func TableOf(m *model.Model) Table {
 		out.ServerNames = s.ServerNames
 		out.Certificates = s.Certificates
 		out.Clusters = clustersOf(u)
-		out.BypassedNodePorts = m.BypassedNodePorts(s)
+		out.Lingering = m.Lingering(s)
 		for _, b := range s.Backends {
 			u := m.UpstreamNamed(b.Upstream)
 			out.Backends = append(out.Backends, Backend{

@@ -114,9 +114,7 @@ func (s *session) stillConfigured() bool {
 	}
 	currentBackend := s.service.split.findOrEmpty(s.Upstream)
 	stillInBackend := currentBackend.balancer.has(s.peer())
-	// A session may have begun through a NodePort while its pod was not directly reachable. Once the pod is reachable, the NodePort leaves the
-	// backend, and is listed in BypassedNodePorts. It gets no new sessions, but keeps the existing ones.
-	return stillInBackend || slices.Contains(s.service.BypassedNodePorts, s.peer())
+	return stillInBackend || slices.Contains(s.service.Lingering, s.peer())
 }
 
 func (s *session) connect(l *loop) bool {

@@ -22,6 +22,7 @@ func (supervisor *Supervisor) ExcludeStoredPeers(excluded map[netip.AddrPort]boo
 	}
 	supervisor.correctStoredStreams(func(stream *relay.Stream) {
 		exclude(&stream.Peers, stream.Clusters)
+		stream.Lingering = slices.DeleteFunc(stream.Lingering, func(a netip.AddrPort) bool { return excluded[a] })
 		for i := range stream.Backends {
 			exclude(&stream.Backends[i].Peers, stream.Backends[i].Clusters)
 		}
@@ -36,7 +37,7 @@ func (supervisor *Supervisor) RefreshStoredPeers(m *model.Model) {
 	}
 	supervisor.correctStoredStreams(func(stream *relay.Stream) {
 		if now, exists := current[stream.Key]; exists && len(stream.Backends) == 0 && slices.Equal(now.Sources, stream.Sources) {
-			stream.Peers, stream.Clusters, stream.BypassedNodePorts = now.Peers, now.Clusters, now.BypassedNodePorts
+			stream.Peers, stream.Clusters, stream.Lingering = now.Peers, now.Clusters, now.Lingering
 		}
 		for i := range stream.Backends {
 			if u := m.UpstreamNamed(stream.Backends[i].Upstream); u.ID != "" {

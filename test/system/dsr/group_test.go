@@ -126,6 +126,8 @@ func TestGroup(t *testing.T) {
 	t.Run("nodes change", func(t *testing.T) { testNodesChange(t, proxy) })
 	t.Run("all hosts serve", func(t *testing.T) { testActiveActive(t, proxy) })
 	t.Run("the path changes", func(t *testing.T) { testSwitchBetweenNATAndDSR(t, proxy) })
+	t.Run("the nodes lag behind", func(t *testing.T) { testNodesLagBehindTheStatus(t, proxy) })
+	t.Run("a pod terminates", func(t *testing.T) { testTerminatingPod(t, proxy) })
 	t.Run("the path is broken", func(t *testing.T) { testBrokenDSRPath(t, proxy) })
 }
 

@@ -23,7 +23,7 @@ import (
 //
 //  1. The Service asks for DSR. collectDirectReturnRequests records that while the streams (forwarded TCP and UDP ports) are built.
 //  2. The edge hosts probe the nodes. Once all hosts are ready, PlanDirectReturn asks for "ipMode: VIP" in the status.
-//  3. Once the status shows that mode, the ports switch to DSR.
+//  3. Once the status shows that mode and the nodes have followed it, the ports switch to DSR.
 //  4. When DSR is turned off, new connections use NAT. The address is "draining": it keeps the mode until the old connections have ended.
 //
 // The probes of each port yield a forward.Verdict, which can report two kinds of trouble:
@@ -47,7 +47,7 @@ type DirectReturn struct {
 }
 
 func (d DirectReturn) Serves(port forward.Key) bool {
-	return d.Ports[port] != nil && d.Ports[port].On && !d.failedProbes[port].FallsBackToNAT
+	return d.Ports[port] != nil && d.Ports[port].On && d.Obstacles[port] == ""
 }
 
 // Nodes returns the nodes that get the new connections of a port for which Serves is true.
@@ -220,6 +220,7 @@ type directPlan struct {
 	// mustKeepIPMode is set if DSR connections may still be open, so that ipMode must stay VIP even if DSR is turned off.
 	mustKeepIPMode bool
 	failedProbes   map[forward.Key]forward.Verdict
+	starting       []forward.Key
 }
 
 // PlanDirectReturn runs in every build, because it depends on endpoints, nodes and probe results.
@@ -350,6 +351,9 @@ func (d DirectReturn) addPlan(p directPlan) {
 		}
 		return
 	}
+	for _, key := range p.starting {
+		d.Obstacles[key] = "it waits a few seconds for the nodes to accept the address"
+	}
 	for key, verdict := range p.failedProbes {
 		d.failedProbes[key] = verdict
 		if verdict.FallsBackToNAT {
@@ -368,13 +372,16 @@ func (st *Stage) planRequest(request *directRequest) directPlan {
 	}
 	for _, stream := range request.streams {
 		// The control endpoints serve as a cross-check. If a node fails its DSR probe, the prober connects to such an endpoint without DSR.
-		nodes, controlEndpoints, obstacle := st.nodesOf(stream)
+		pods, controlEndpoints, obstacle := st.nodesOf(stream)
 		if obstacle != "" {
 			return directPlan{directRequest: request, obstacle: obstacle}
 		}
 		verdict := st.directVerdicts[forward.KeyOf(stream)]
-		p.ports[forward.KeyOf(stream)] = &forward.Direct{
-			Nodes: nodes, ClusterIP: st.clusterIPFor(request), Controls: controlEndpoints, HealthPort: request.service.HealthCheckNodePort,
+		port := &forward.Direct{ClusterIP: st.clusterIPFor(request), Controls: controlEndpoints, HealthPort: request.service.HealthCheckNodePort}
+		port.SetNodes(pods, forward.KeyOf(stream))
+		p.ports[forward.KeyOf(stream)] = port
+		if verdict.Starting {
+			p.starting = append(p.starting, forward.KeyOf(stream))
 		}
 		if verdict.Fault != "" {
 			p.failedProbes[forward.KeyOf(stream)] = verdict
@@ -403,11 +410,12 @@ func (st *Stage) clusterIPFor(request *directRequest) netip.Addr {
 	return netip.Addr{}
 }
 
-// A pod counts even if this host cannot reach its pod IP, because DSR only needs to reach the pod's node.
+// nodesOf returns one entry for each pod, with the address of its node. A pod counts even if this host cannot reach its pod IP, because
+// DSR only needs to reach the pod's node.
 //
 // controlEndpoints maps some of the nodes to a healthy endpoint. If such a node fails a DSR probe, the prober opens a normal connection to
 // that endpoint. If this connection works, DSR is at fault. If it fails too, the cause may be a NetworkPolicy.
-func (st *Stage) nodesOf(stream *model.Stream) (nodes []forward.Peer, controlEndpoints map[netip.Addr]netip.AddrPort, obstacle string) {
+func (st *Stage) nodesOf(stream *model.Stream) (pods []model.Peer, controlEndpoints map[netip.Addr]netip.AddrPort, obstacle string) {
 	if st.upstreams.ShiftedFromHome(stream.Upstream) {
 		return nil, nil, "another cluster shares its traffic, and only nodes of the primary cluster accept the address: " +
 			"finish the move with `headgate clusters home`, or annotate the Service with headgate.io/clusters: home"
@@ -427,7 +435,7 @@ func (st *Stage) nodesOf(stream *model.Stream) (nodes []forward.Peer, controlEnd
 		}
 	}
 	controlEndpoints = map[netip.Addr]netip.AddrPort{}
-	pods := make([]model.Peer, 0, len(backend.Endpoints))
+	pods = make([]model.Peer, 0, len(backend.Endpoints))
 	unknownNodeObstacle := ""
 	for _, endpoint := range backend.Endpoints {
 		node := st.nodeNamed(endpoint.Node)
@@ -460,7 +468,7 @@ func (st *Stage) nodesOf(stream *model.Stream) (nodes []forward.Peer, controlEnd
 	if len(pods) == 0 {
 		return nil, nil, unknownNodeObstacle
 	}
-	return forward.NodesOf(pods, stream.Address.Addr()), controlEndpoints, ""
+	return pods, controlEndpoints, ""
 }
 
 func (st *Stage) nodeNamed(name string) *snapshot.Node {

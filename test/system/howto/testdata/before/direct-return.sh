@@ -1,5 +1,7 @@
 #!/bin/bash
-# The other machine is a node with a ready pod. It runs no kube-proxy: test/system/dsr tests the path of the packets.
+# The other machine is a node with a ready pod. It has kube-proxy's rule, because the method is "direct" only once a node answers.
+ip netns exec outside nft 'add table ip node; add chain ip node in { type nat hook prerouting priority dstnat; }
+  add rule ip node in ip daddr 192.0.2.20 tcp dport 25 dnat to 192.0.2.31:8080'
 kubectl create --validate=false -f - <<EOF
 apiVersion: v1
 kind: Namespace
