@@ -17,11 +17,9 @@ func (t *table) refuseUntranslatedRetries(addPreroutingRule func(...part)) {
 	status := masked(ct(expr.CtKeySTATUS), nativeEndian(confirmed|destinationNAT), nativeEndian(0))
 	isUntranslated := compare(status, expr.CmpOpEq, nativeEndian(confirmed)...)
 	toService := inSet(t.loadServiceKey(destination), kernelSet)
-	toWildcardService := slices.Concat(inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix),
-		notInSet(t.loadServiceKey(destination), serviceSet), t.destinationNotIn(pooledSet))
 	// Without a listener, the TCP stack sends the reset. That frees the client's port at once, while a rule's reset blocks it for 10 s.
 	reachesListener := slices.Concat(t.destinationIn(allVIPsSet), isLocal(destination, expr.CmpOpEq), hasSocket())
-	for _, isForwarded := range []part{toService, toWildcardService} {
+	for _, isForwarded := range []part{toService, t.toForwardedWildcardService()} {
 		addPreroutingRule(opensTCP(), isUntranslated, isForwarded, reachesListener, reset())
 	}
 }

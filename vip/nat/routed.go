@@ -127,11 +127,8 @@ func (t *table) writeClassification() {
 	// Conntrack says nothing about ICMP and untracked packets, so leave their mark alone.
 	addRule(protocol(t.icmpProtocol), returnToCaller)
 	addRule(ctState(expr.CtStateBitUNTRACKED), returnToCaller)
-	// The wildcard covers the VIPs from the configuration, but not those from a pool (pooledSet).
 	isToServiceAddress := inSet(t.loadServiceKey(destination), serviceSet)
-	isToWildcardPort := inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix)
-	isToWildcardService := slices.Concat(t.destinationNotIn(pooledSet), isToWildcardPort)
-	for _, isToService := range []part{isToServiceAddress, isToWildcardService} {
+	for _, isToService := range []part{isToServiceAddress, t.toForwardedWildcardService()} {
 		// The calling chain still applies the service's allow-list of client IPs, and direct server return.
 		addRule(isToService, setDrainMark(drain.UnknownFlow), returnToCaller)
 	}

@@ -147,14 +147,21 @@ func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName 
 	addRule(condition, hasWildcardService, notPooled, notLoopback, isLocal(end, expr.CmpOpEq), goToService)
 }
 
+// toForwardedWildcardService matches a packet for a service on the wildcard address that the kernel forwards. Such a service does not cover
+// pooled addresses, nor a port for which the address has a service of its own.
+func (t *table) toForwardedWildcardService() part {
+	return slices.Concat(inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix),
+		notInSet(t.loadServiceKey(destination), serviceSet), t.destinationNotIn(pooledSet))
+}
+
 // preferLocalListeners adds the rules that give a local program precedence on the host's own addresses. For example, a service on port
 // 22 must not take that port away from SSH.
 func (t *table) preferLocalListeners(addRule func(...part)) {
 	toForwardedService := inSet(t.loadServiceKey(destination), kernelSet)
-	toForwardedWildcardService := inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix)
+	toWildcardPort := inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix)
 	notToVIP := t.destinationNotIn(allVIPsSet)
 	addRule(toForwardedService, notToVIP, hasSocket(), accept())
-	addRule(toForwardedWildcardService, notToVIP, hasSocket(), accept())
+	addRule(toWildcardPort, notToVIP, hasSocket(), accept())
 }
 
 // mayBeReply matches TCP packets to a port in the NAT source range. A forwarded connection reaches its backend from the VIP and such a
@@ -169,10 +176,8 @@ func mayBeReply() part {
 func (t *table) writeExemption() {
 	addRule := t.resetBaseChain("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.Priority-1)
 	addRule(t.destinationNotIn(drainableSet), accept())
-	// Exempt requests to forwarded services. A wildcard service counts only if the address has no service of its own on that port.
 	addRule(inSet(t.loadServiceKey(destination), kernelSet), setDrainMark(drain.Exempt), accept())
-	addRule(inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix), notInSet(t.loadServiceKey(destination), serviceSet),
-		setDrainMark(drain.Exempt), accept())
+	addRule(t.toForwardedWildcardService(), setDrainMark(drain.Exempt), accept())
 	// Exempt possible replies from backends. A packet that has a local socket is not a backend's reply, so the first rule leaves it unmarked.
 	addRule(mayBeReply(), hasSocket(), accept())
 	addRule(mayBeReply(), setDrainMark(drain.Exempt))

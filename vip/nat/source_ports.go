@@ -31,7 +31,9 @@ func isUDPFromPrivilegedPort() part {
 }
 
 func loadPortRange(lowest, highest uint16) part {
-	return part{&expr.Immediate{Register: regSpare, Data: bigEndian(lowest)}, &expr.Immediate{Register: regSpare + 1, Data: bigEndian(highest)}}
+	return part{
+		&expr.Immediate{Register: regSpare, Data: bigEndian(lowest)}, &expr.Immediate{Register: regSpare + 1, Data: bigEndian(highest)},
+	}
 }
 
 func (t *table) snatToVIP(lowest, highest uint16, choice portChoice) part {
@@ -46,8 +48,8 @@ func (t *table) writeMasquerade() {
 	addRule(part{&expr.Masq{}})
 }
 
-// widenMasquerade puts the rule for privileged UDP ports at the head of masqueradeChain, which must have been committed. The nftables library
-// omits the flag without which the kernel ignores the port range of a masquerade.
+// widenMasquerade puts the rule for privileged UDP ports at the head of masqueradeChain, which must have been committed. The nftables
+// library omits the flag without which the kernel ignores the port range of a masquerade.
 func (t *table) widenMasquerade() error {
 	var expressions []nfnetlink.Attributes
 	for _, e := range slices.Concat(isUDPFromPrivilegedPort(), loadPortRange(1, math.MaxUint16)) {
