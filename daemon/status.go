@@ -88,9 +88,9 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 	base.Reach = rp.inputs.reachability.Summary()
 	base.ForwardingError = rp.plane.kernel.FailureMessage()
 	base.Tracing = admin.Tracing(rp.telemetry.traces.Stats())
-	base.Conditions = rp.observeSymptoms()
 	rp.addRefusedConfig(&base)
 	rp.components.all.Status(&base)
+	base.Conditions = slices.Concat(rp.observeSymptoms(base.Resources), base.Conditions)
 	if rp.inputs.source.statusConflicts != nil {
 		loopStatus.Problems = slices.Concat(loopStatus.Problems, rp.inputs.source.statusConflicts())
 	}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/gateway/compose"
 	"headgate/internal/health"
 	"headgate/internal/statefile"
@@ -35,7 +36,7 @@ type symptomState struct {
 }
 
 // observeSymptoms needs no timer, because notifySystemd reads the status every second.
-func (rp *reporter) observeSymptoms() health.List {
+func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 	s := &rp.symptoms
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,6 +59,9 @@ func (rp *reporter) observeSymptoms() health.List {
 	if now.Before(s.acceptUntil) {
 		s.lossDetector.Accept()
 	}
+	s.inventory.ConntrackIsFull = slices.ContainsFunc(resources, func(r admin.Resource) bool {
+		return r.Kind == admin.ResourceConntrack && r.State == admin.ResourceExhausted
+	})
 	lossConditions := s.lossDetector.Observe(now, s.inventory)
 	if reported := s.lossDetector.Reported(); reported != s.storedLosses {
 		s.storedLosses = reported

@@ -21,6 +21,9 @@ const (
 // ResourceMemory is the Resource.Kind of the memory that old nginx workers keep after reloads.
 const ResourceMemory = "memory"
 
+// ResourceConntrack is the Resource.Kind of the kernel's connection tracking table.
+const ResourceConntrack = "conntrack"
+
 // UnitBytes is the Resource.Unit of memory and disk space.
 const UnitBytes = "bytes"
 

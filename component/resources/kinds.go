@@ -37,7 +37,7 @@ func kinds() []kind {
 			remedy: "raise LimitNOFILE= of the systemd unit, or the sysctl fs.file-max for the system",
 		},
 		{
-			name: "conntrack", alert: "HeadgateLowOnConntrack", lowPercent: 75, measure: (*sample).conntrack,
+			name: admin.ResourceConntrack, alert: "HeadgateLowOnConntrack", lowPercent: 75, measure: (*sample).conntrack,
 			remedy: "raise the sysctl net.netfilter.nf_conntrack_max; headgate services shows the connections of each TCP and UDP service",
 		},
 		{

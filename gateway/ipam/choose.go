@@ -272,8 +272,8 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 	}
 	for _, s := range req.Streams {
 		if other := a.holderByPort[addressPort{address, s.Port, s.Transport}]; other != nil && other != req {
-			return fmt.Errorf("port %d/%s of %s belongs to %s; write another port, or ask for another address",
-				s.Port, s.Transport, address, other.Key())
+			return fmt.Errorf("port %d/%s of %s belongs to %s", s.Port, s.Transport, address,
+				other.Meta.DescribeAsOwner(other.Kind, "; write another port, or ask for another address"))
 		}
 	}
 	return nil
@@ -284,7 +284,8 @@ func (a *allocator) checkSharable(req *request, address netip.Addr) error {
 	for _, other := range a.holdersByAddress[address] {
 		sharesKey := sharingKey != "" && sharingKey == other.Addresses.SharingKey
 		if other != req && !sharesKey {
-			return fmt.Errorf("%s belongs to %s; ask for another address, or give both the same headgate.io/allow-shared-ip", address, other.Key())
+			return fmt.Errorf("%s belongs to %s", address,
+				other.Meta.DescribeAsOwner(other.Kind, "; ask for another address, or give both the same headgate.io/allow-shared-ip"))
 		}
 	}
 	return nil

@@ -203,6 +203,8 @@ const (
 	NoDirectReturn Reason = "NoDirectReturn"
 	// NodeLeftOut: a node fails the probes for direct server return, so the load balancer sends it no new connections.
 	NodeLeftOut Reason = "NodeLeftOut"
+	// IPFamilyMismatch: a TCP or UDP route is not served on an address of its Gateway, because its Services lack that IP family.
+	IPFamilyMismatch Reason = "IPFamilyMismatch"
 	// PortConflict: the port is already used by an older object, by the proxy, or by the edge host.
 	PortConflict Reason = "PortConflict"
 	// StreamNotServed: this edge host's TCP proxy (headgate-stream) is not running, or cannot listen on the port.

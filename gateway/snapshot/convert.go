@@ -123,13 +123,17 @@ func FromSecret(in *corev1.Secret) *Secret {
 }
 
 func fromMeta(in *metav1.ObjectMeta) Meta {
-	return Meta{
+	meta := Meta{
 		Key:             Key{Namespace: intern(in.Namespace), Name: intern(in.Name)},
 		UID:             string(in.UID),
 		ResourceVersion: in.ResourceVersion,
 		Generation:      in.Generation,
 		Created:         in.CreationTimestamp.Time,
 	}
+	if in.DeletionTimestamp != nil && len(in.Finalizers) > 0 {
+		meta.AwaitedFinalizer = in.Finalizers[0]
+	}
+	return meta
 }
 
 func copyAnnotations(in map[string]string) map[string]string {

@@ -4,6 +4,7 @@
 package snapshot
 
 import (
+	"fmt"
 	"net/netip"
 	"time"
 
@@ -141,6 +142,8 @@ type Meta struct {
 	// Created is metadata.creationTimestamp; for a manifest without one, the first time the object
 	// was seen (persisted by the source). It orders conflicting definitions: the oldest wins.
 	Created time.Time `json:"Created"`
+	// AwaitedFinalizer is set if the object is being deleted, and names the first finalizer that holds it back.
+	AwaitedFinalizer string `json:"AwaitedFinalizer,omitempty"`
 	// Origin is the position of an object in a manifest ("shop.yaml:12"); "" for objects from the API.
 	Origin string `json:"Origin"`
 	// FormerUID is set for an object with sticky sessions that has moved here from another cluster. It is the object's UID in the old cluster.
@@ -158,6 +161,17 @@ type Meta struct {
 
 // DraftMessage is the message for access control that fails closed because its object has a Draft.
 const DraftMessage = "its manifest has an error, and its last good version may admit somebody who was removed; fix the manifest"
+
+// DescribeAsOwner completes the sentence "… belongs to" for an object that has won a conflict. usualEnd follows the name, unless the object
+// is being deleted: its successor then need not change anything.
+func (m *Meta) DescribeAsOwner(kind, usualEnd string) string {
+	name := kind + " " + m.Key.String()
+	if m.AwaitedFinalizer == "" {
+		return name + usualEnd
+	}
+	return fmt.Sprintf("%s, which is being deleted and waits for the finalizer %.320q; if the controller of that finalizer is gone, "+
+		"remove it from metadata.finalizers", name, m.AwaitedFinalizer)
+}
 
 func (m *Meta) OnlyDraft() bool { return m.Draft != nil && m.Draft.Metadata() == m }
 

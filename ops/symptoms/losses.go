@@ -26,6 +26,8 @@ const (
 type Inventory struct {
 	Routes, Upstreams, Endpoints int
 	Nodes, ReadyNodes            int
+	// A full conntrack table fails the probes of the pods, so that their endpoints seem to vanish.
+	ConntrackIsFull bool
 }
 
 // InventoryOf counts the routes, upstreams and endpoints of a routing model, and the cluster's nodes.
@@ -62,17 +64,22 @@ func (l *LossDetector) Observe(now time.Time, served Inventory) (list health.Lis
 	} else if served.ReadyNodes < served.Nodes {
 		nodesNote = fmt.Sprintf(", and %d of %d nodes are Ready", served.ReadyNodes, served.Nodes)
 	}
-	const format = "most %s vanished at %s: %d of %d are left%s; if that is intended, run `headgate accept`"
+	const format = "most %s vanished at %s: %d of %d are left%s; %s"
+	const acceptAdvice = "if that is intended, run `headgate accept`"
 	if l.routes.hasActiveLoss() {
 		lostAt := l.routes.lostAt.UTC().Format(time.RFC3339)
-		list.Add(health.MostRoutesLost, format, "routes", lostAt, served.Routes, l.routes.countBeforeLoss, "")
+		list.Add(health.MostRoutesLost, format, "routes", lostAt, served.Routes, l.routes.countBeforeLoss, "", acceptAdvice)
 	}
 	switch {
 	case served.Routes > 0 && served.Upstreams > 0 && served.Endpoints == 0:
 		list.Add(health.NoEndpoints, "no route has an endpoint%s", nodesNote)
 	case l.endpoints.hasActiveLoss() && !l.routes.hasActiveLoss(): // A loss of routes already explains the missing endpoints.
 		lostAt := l.endpoints.lostAt.UTC().Format(time.RFC3339)
-		list.Add(health.MostEndpointsLost, format, "endpoints", lostAt, served.Endpoints, l.endpoints.countBeforeLoss, nodesNote)
+		advice := acceptAdvice
+		if served.ConntrackIsFull {
+			advice = "the conntrack table is full, so the probes of the pods may fail: fix that first"
+		}
+		list.Add(health.MostEndpointsLost, format, "endpoints", lostAt, served.Endpoints, l.endpoints.countBeforeLoss, nodesNote, advice)
 	}
 	return list
 }

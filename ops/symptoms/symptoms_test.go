@@ -2,6 +2,7 @@ package symptoms
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -73,4 +74,16 @@ func TestASlowBuildIsReportedWhileItRunsAndForAWhileAfter(t *testing.T) {
 	timer.Stop(start.Add(time.Minute))
 	wantConditions(5*time.Minute, 1)
 	wantConditions(7*time.Minute, 0)
+}
+
+func TestAFullConntrackTableIsNoReasonToAcceptLostEndpoints(t *testing.T) {
+	var detector LossDetector
+	now := time.Now()
+	detector.Observe(now, Inventory{Endpoints: 16})
+	for isFull, wantAdvice := range map[bool]string{true: "conntrack table is full", false: "headgate accept"} {
+		got := strings.Join(detector.Observe(now, Inventory{Endpoints: 1, ConntrackIsFull: isFull}).Messages(), "")
+		if !strings.Contains(got, wantAdvice) || strings.Contains(got, "accept") == isFull {
+			t.Errorf("got %q, want only the advice %q", got, wantAdvice)
+		}
+	}
 }

@@ -100,6 +100,7 @@ func (w *World) Put(name string, o snapshot.Object) {
 	if o != nil {
 		*o.Metadata() = snapshot.Meta{
 			Key: key, Generation: w.putCount, Created: Now().Add(time.Duration(w.putCount) * time.Second), Origin: w.Origin,
+			AwaitedFinalizer: o.Metadata().AwaitedFinalizer,
 		}
 		if old := kindAccessor.Find(w.Snapshot, key); old != nil {
 			o.Metadata().Created = old.Metadata().Created

@@ -71,6 +71,11 @@ func (e *Entry) ReapplyQuota() {
 	}
 }
 
+// DescribeAsOwner uses the parsed version, because a last good version does not show that its object is being deleted.
+func (e *Entry) DescribeAsOwner(usualEnd string) string {
+	return e.Parsed.Meta.DescribeAsOwner(e.Parsed.Kind, usualEnd)
+}
+
 func (e *Entry) Outcome() problem.Outcome {
 	switch {
 	case e.Served.Meta != e.Parsed.Meta: // Each version has its own Meta, so different pointers mean that an older version is served.

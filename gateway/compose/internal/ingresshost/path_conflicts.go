@@ -202,8 +202,8 @@ func (ib *ingressBuild) recordLoss(loser, winner candidate) {
 	if loser.Path.IsFallback() {
 		subject = fmt.Sprintf("the default backend of host %q", ib.Name)
 	}
-	message := fmt.Sprintf("%s belongs to %s, the oldest that names it; write another path or host, or remove one of the two",
-		subject, winner.Version.Key())
+	message := fmt.Sprintf("%s belongs to %s", subject,
+		winner.Entry.DescribeAsOwner(", the oldest that names it; write another path or host, or remove one of the two"))
 	if loser.Entry == winner.Entry {
 		message = fmt.Sprintf("%s is in this %s twice, and %s comes first; remove one of the two",
 			subject, loser.Version.Kind, winner.Fields().Whole)

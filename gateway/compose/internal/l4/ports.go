@@ -12,6 +12,7 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
 )
 
 // This file decides where a stream (a forwarded TCP or UDP port) listens, whether that port is free, and whether it fits the quota of its
@@ -131,9 +132,17 @@ func (s *streamBuild) isFreeOfOlderStreams(entry *core.Entry, requested *claim.S
 		reason = problem.HostConflict
 		subject = fmt.Sprintf("TLS for host %q", stream.ServerName)
 	}
-	s.report(entry, requested, reason, "%s belongs to %s %s/%s, the oldest that names it; write another, or remove one of the two",
-		subject, owner.Kind, owner.Namespace, owner.Name)
+	s.report(entry, requested, reason, "%s belongs to %s", subject,
+		s.metaOf(owner).DescribeAsOwner(owner.Kind, ", the oldest that names it; write another, or remove one of the two"))
 	return false
+}
+
+func (s *streamBuild) metaOf(stream *model.Stream) *snapshot.Meta {
+	key := snapshot.Key{Namespace: stream.Namespace, Name: stream.Name}
+	if entry := s.Inputs.Entries[claim.Key{Kind: stream.Kind, Key: key}]; entry != nil && entry.Parsed != nil {
+		return entry.Parsed.Meta
+	}
+	return &snapshot.Meta{Key: key}
 }
 
 func (s *streamBuild) isFreeOfGatewayListeners(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {

@@ -77,12 +77,16 @@ func (s *streamBuild) addStreamPerAddress(
 	hasBackendInFamily := func(a netip.AddrPort) bool {
 		return slices.ContainsFunc(backends, func(b routeBackend) bool { return b.isUsable() && hasFamily(b.service, a.Addr()) })
 	}
+	hasWarned := false
 	for _, address := range listener.Addresses {
 		stream := template
 		stream.Address = address
 		// The kernel cannot forward between IPv6 and IPv4. So skip an address if no backend has its IP family, such as the IPv6 address of a
 		// dual-stack listener with only IPv4 backends. If that would skip every address, skip none, so that the route keeps its port.
 		cannotReachBackend := stream.KernelCanForward() && !hasBackendInFamily(address)
+		if cannotReachBackend && !hasWarned {
+			hasWarned = s.warnOfUnservedAddress(entry, requested, address.Addr(), backends)
+		}
 		if cannotReachBackend && slices.ContainsFunc(listener.Addresses, hasBackendInFamily) {
 			continue
 		}
@@ -98,6 +102,28 @@ func (s *streamBuild) addStreamPerAddress(
 			s.add(&stream)
 		}
 	}
+}
+
+// warnOfUnservedAddress ignores an IP family that the Gateway does not publish, because the default listeners have both families.
+func (s *streamBuild) warnOfUnservedAddress(
+	entry *core.Entry, requested *claim.Stream, address netip.Addr, backends []routeBackend,
+) (hasWarned bool) {
+	if address.IsUnspecified() {
+		at := slices.IndexFunc(s.Options.PublicAddresses, func(a netip.Addr) bool { return a.Is4() == address.Is4() })
+		if at < 0 {
+			return false
+		}
+		address = s.Options.PublicAddresses[at]
+	}
+	at := slices.IndexFunc(backends, routeBackend.isUsable)
+	if at < 0 {
+		return false
+	}
+	s.problems = append(s.problems, entry.Served.Warning(requested.Field, problem.IPFamilyMismatch, fmt.Sprintf(
+		"the listener %s does not serve this route on %s, because Service %s has no %s; "+
+			"set spec.ipFamilyPolicy: PreferDualStack in the Service, or give the Gateway no address of that family",
+		requested.Listener, address, backends[at].service.Key, snapshot.FamilyOf(address))))
+	return true
 }
 
 type tierHolder struct {
@@ -155,8 +181,8 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 				subject = fmt.Sprintf("%s on %s", name, subject)
 			}
 			reported = true
-			s.report(entry, requested, reason, "%s belongs to %s, the oldest route that names it; write another, or remove one of the two",
-				subject, owner.Served.Key())
+			s.report(entry, requested, reason, "%s belongs to %s", subject,
+				owner.DescribeAsOwner(", the oldest route that names it; write another, or remove one of the two"))
 		}
 	}
 	return names
