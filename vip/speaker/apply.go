@@ -262,9 +262,10 @@ func (m *machine) buildMessage(now time.Time) *message {
 		HoldsBack:   m.isReluctantToTakeVIPs(now),
 		// Impeded tells the members how to read the lowest priority in an entry below: as "this host is down for that VIP". It is set if this
 		// host cannot fully serve some VIPs.
-		Impeded:      len(m.ImpededVIPs) > 0,
-		LoadedConfig: m.loadedConfig,
-		MACAddresses: m.publishedMACs,
+		Impeded:        len(m.ImpededVIPs) > 0,
+		AllowsTakeover: m.allowsTakeover(),
+		LoadedConfig:   m.loadedConfig,
+		MACAddresses:   m.publishedMACs,
 	}
 	for _, vip := range m.vipStates {
 		// This host is also down for a VIP if it does not match the group, for example because it reads another cluster.

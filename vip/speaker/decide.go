@@ -178,7 +178,9 @@ func (m *machine) isFitToTake(vip *vipState, now time.Time) bool {
 }
 
 func (m *machine) decideBackup(vip *vipState, now time.Time) {
-	if owner, ownerEntry := m.strongestLiveOwner(vip); owner != nil {
+	owner, ownerEntry := m.strongestLiveOwner(vip)
+	vip.takeover.delaysOfDeafOwner.update(m.verdictOfDeafOwner(vip, owner, ownerEntry, now), now)
+	if owner != nil {
 		m.decideWithLiveOwner(vip, owner, ownerEntry, now)
 	} else {
 		m.decideWithoutOwner(vip, now)
@@ -205,6 +207,8 @@ func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *
 		}
 	case m.isOfferOverdue(vip, owner, now):
 		m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
+	case m.isDeafOwnerOverdue(vip, owner, ownerEntry, now):
+		m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it receives nothing"})
 	// Prepare for a fast failover: probeEarly starts the probe as soon as the owner's heartbeats are overdue. Skip that for a BGP VIP, which
 	// cannot be probed. Also skip it right after a stall, when heartbeats only seem overdue because they are still queued.
 	case !vip.Mode.BGP() && !m.wasJustStalled(now):

@@ -18,6 +18,7 @@ type member struct {
 	downReason         string
 	crashed            bool             // the member's process is known to have ended, and is not merely unreachable
 	overdueSince       time.Time        // when its heartbeats last became overdue
+	deafSince          stopwatch        // runs while its messages have AllowsTakeover
 	lastMessage        *message         // nil if none has arrived, or if it could not be decoded
 	decodeError        string           // why its last message could not be decoded, or ""
 	grade              grade.Assessment // the member's health, decoded from lastMessage
@@ -59,6 +60,11 @@ func (peer *member) storeMessage(now time.Time, msg *message, encoded []byte) (*
 	peer.decodeError = ""
 	peer.lacksRingSupport = !msg.SupportsRing
 	peer.markAlive(now)
+	if msg.AllowsTakeover {
+		peer.deafSince.keepRunning(now)
+	} else {
+		peer.deafSince.stop()
+	}
 	for _, e := range msg.Entries {
 		trackSince(peer.canOwnSince, e.ID, now, func() bool { return peer.canOwn(&e) })
 		trackSince(peer.claimingSince, e.ID, now, e.claiming)

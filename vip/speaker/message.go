@@ -88,6 +88,8 @@ type message struct {
 	GradeCauses uint32 // one bit per cause of that grade; see grade.Assessment.Bits
 	HoldsBack   bool   // the host does not yet want VIPs from an equally healthy host
 	Impeded     bool   // the host cannot fully serve some VIPs, and has marked their entries with the lowest priority
+	// AllowsTakeover lets a healthier host take the VIPs without an offer, because this host hears nobody. Release 0.7 and older never set it.
+	AllowsTakeover bool
 
 	// LoadedConfig summarizes the configuration that the host's proxy has loaded. Release 0.4 and older do not send it.
 	LoadedConfig served.Summary
@@ -107,9 +109,10 @@ const reservedVIPID = 0
 
 // These are the bits in the first slot of the grade's record.
 const (
-	gradeLevelMask = 0xff
-	gradeHoldsBack = 1 << 8
-	gradeImpeded   = 1 << 9
+	gradeLevelMask      = 0xff
+	gradeHoldsBack      = 1 << 8
+	gradeImpeded        = 1 << 9
+	gradeAllowsTakeover = 1 << 10
 )
 
 func extensionRecord(first, second uint32) moveRequest {
@@ -135,6 +138,9 @@ func (msg *message) records() []moveRequest {
 	}
 	if msg.Impeded {
 		levelAndFlags |= gradeImpeded
+	}
+	if msg.AllowsTakeover {
+		levelAndFlags |= gradeAllowsTakeover
 	}
 	gradeRecord := extensionRecord(levelAndFlags, msg.GradeCauses)
 	return slices.Concat(msg.Requests, summaryRecords(msg.LoadedConfig), []moveRequest{gradeRecord})
@@ -185,6 +191,7 @@ func (msg *message) addRecord(r moveRequest) {
 	msg.GradeCauses = causes
 	msg.HoldsBack = levelAndFlags&gradeHoldsBack != 0
 	msg.Impeded = levelAndFlags&gradeImpeded != 0
+	msg.AllowsTakeover = levelAndFlags&gradeAllowsTakeover != 0
 }
 
 // assessment returns the health grade that the host has sent. It does not take Ready into account, and is empty for an older release.

@@ -78,6 +78,8 @@ func (m *machine) holderOf(vip *vipState, peer *member, now time.Time) (Holder, 
 	switch {
 	case !owns && !draining:
 		return holder, false
+	case owns && m.isReplacedDeafOwner(vip, peer, now): // Its clients should get a reset instead of waiting.
+		return holder, false
 	case peer.alive && (draining || peerEntry != nil):
 		return holder, true
 	case peer.crashed && draining: // Only its VIP process has ended, so its proxy keeps serving the connections for the whole draining time.

@@ -102,6 +102,11 @@ func faults() []fault {
 				h.l2To[other.index], other.l2To[h.index] = false, false
 			}
 		}},
+		{"stop receiving", func(sim *simulation, h, _ *simHost) {
+			h.stopReceiving()
+			h.setFaults(grade.NodesUnreachable, grade.SourceUnreadable)
+			sim.run(sim.randomDuration(0, 2*deafOwnerPatience))
+		}},
 		{"heal", func(sim *simulation, _, _ *simHost) { sim.healNetwork() }},
 		{"loss", func(sim *simulation, _, _ *simHost) {
 			sim.lossProbability = 0.2 * sim.rand.Float64()

@@ -16,7 +16,7 @@
 //     released the VIP.
 //   - Addresses expire in the kernel unless this goroutine refreshes them, so a host whose process hangs soon stops answering for them.
 //     If no other member could take over, a quick expiry would only do harm. The addresses then last a minute, and survive a restart.
-//   - A host whose health level ("grade") is worse than a member's hands its VIPs over, and takes none (see moves.go).
+//   - A host whose grade is worse than a member's hands its VIPs over, and takes none (see moves.go and deaf_owner.go).
 //   - With BGP, the owner or all healthy hosts (see Mode) announce the VIP to routers, but only while their proxy can serve it.
 package speaker
 

@@ -13,6 +13,7 @@ import (
 type takeover struct {
 	unownedSince      stopwatch
 	ownerUnreadySince stopwatch // runs while this host could serve the VIP, and the owner cannot
+	delaysOfDeafOwner handoverDelays
 	probe             runningProbe
 	early             earlyProbe
 	nextProbeAt       time.Time

@@ -54,7 +54,7 @@ const (
 	OwnerReleased Reason = "owner-released" // the owner reported that it had given the VIP up
 	OwnerCrashed  Reason = "owner-crashed"  // the owner's VIP process is known to have ended
 	OwnerSilent   Reason = "owner-silent"   // the owner's heartbeats timed out, and a probe got no response
-	OwnerUnready  Reason = "owner-unready"  // the owner's proxy cannot serve
+	OwnerUnready  Reason = "owner-unready"  // the owner's proxy cannot serve, or the owner receives nothing
 	HandedOver    Reason = "handed-over"    // a planned move to or from this host
 	Joined        Reason = "joined"         // this host has joined the hosts that announce the VIP for ECMP
 )

@@ -98,7 +98,7 @@ func (m *machine) awaitsFlowCopies(vip *vipState, winner *member, winnerEntry *e
 // awaitRival handles a rival that must give way. It returns DeafRival if this host has waited long enough for that.
 func (m *machine) awaitRival(vip *vipState, rival *member, rivalEntry *entry, now time.Time) Reason {
 	vip.announcements.markContested(now, contestedAnnounceInterval)
-	rivalIsUseless := !rival.readyFor(rivalEntry) || (!vip.Independent && isCutOff(rival.grade) && !isCutOff(m.grade))
+	rivalIsUseless := !rival.readyFor(rivalEntry) || (!vip.Independent && isCutOffUnlike(rival.grade, m.grade))
 	if rivalIsUseless && m.proxyHealthFor(vip).Ready {
 		return ""
 	}
@@ -112,8 +112,12 @@ func (m *machine) awaitRival(vip *vipState, rival *member, rivalEntry *entry, no
 	return ""
 }
 
-func isCutOff(a grade.Assessment) bool {
-	return a.Has(grade.SourceUnreadable) || a.Has(grade.NodesUnreachable)
+// isCutOffUnlike reports whether a host has lost more of the cluster than the other host. Losing the nodes is worse than losing the API.
+func isCutOffUnlike(host, other grade.Assessment) bool {
+	if other.Has(grade.NodesUnreachable) {
+		return false
+	}
+	return host.Has(grade.NodesUnreachable) || (host.Has(grade.SourceUnreadable) && !other.Has(grade.SourceUnreadable))
 }
 
 // noteRivalGone handles a member that has just given the VIP up. Neighbors may still send traffic to it, which one series of announcements
@@ -189,14 +193,16 @@ func (m *machine) winsWithoutHeartbeats(vip *vipState, peer *member, now time.Ti
 		return canServe
 	}
 	peerEntry := peer.lastMessage.entryFor(vip.id)
+	// A member that was heard meanwhile has a flapping link, and its earlier signs belong to conflicts that have ended.
+	hasStayed := vip.rivals.silent.hasLasted(earlierOwnerTimeout, now) && now.Sub(peer.aliveChangedAt) >= earlierOwnerTimeout
 	switch {
 	case peerEntry == nil: // The member is not configured for this VIP.
 		return true
-	case !canServe, !vip.Independent && isCutOff(m.grade) && !isCutOff(peer.grade):
+	case !canServe, !vip.Independent && isCutOffUnlike(m.grade, peer.grade):
 		return false
 	case peer.host == vip.rivals.replaced && peer.readyFor(peerEntry):
 		return false
-	case vip.rivals.hasStoodBy(peer.host) && !vip.rivals.silent.hasLasted(earlierOwnerTimeout, now):
+	case vip.rivals.hasStoodBy(peer.host) && !hasStayed:
 		return true
 	}
 	return !ranksBefore(vip, peer, peerEntry, m.Host, vip.priority())
