@@ -145,7 +145,8 @@ func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Su
 	if err == nil {
 		conditions := s.HostConditions(c)
 		faults := conditions.Degrading().Messages()
-		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade, conditions
+		process := &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, KeptVIPs: s.KeptVIPs(), ChangedKeys: s.ChangedKeys}
+		return process, s.Grade, conditions
 	}
 	// The VIP process has not responded. That is only an error if the host needs the process: for VIPs, for ports that the kernel forwards, or
 	// for IP routes to the pods. An unreachable node counts too, because it may lack an IP route that the VIP process should have added.

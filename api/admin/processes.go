@@ -15,6 +15,8 @@ type Process struct {
 	Error   string `json:"error,omitempty"`
 	// Faults describes what the process fails to serve on this host.
 	Faults []string `json:"faults,omitempty"`
+	// KeptVIPs lists the VIPs of other hosts whose connections this host keeps after a failover, while they are in use.
+	KeptVIPs []string `json:"keptVIPs,omitempty"`
 	// ChangedKeys lists the changed configuration keys that take effect only when the process restarts.
 	ChangedKeys []string `json:"-"`
 	// OnlyRoutesAreMissing is set if the VIP process does not answer, and its only work would be to add the host's first routes to pods.

@@ -1,6 +1,7 @@
 package vipclient
 
 import (
+	"strings"
 	"time"
 
 	"headgate/config"
@@ -63,6 +64,24 @@ type Flow struct {
 	Role  string    `json:"role"`
 	To    string    `json:"to,omitempty"` // the host that gets the forwarded packets
 	Until time.Time `json:"until"`
+	// WhileInUse is set if a fault has caused the move. Until is then postponed while connections are open, for at most 24 hours.
+	WhileInUse bool `json:"whileInUse,omitempty"`
+}
+
+// KeptVIPs returns the VIPs of other hosts whose connections this host keeps while they are in use.
+func (s Status) KeptVIPs() (names []string) {
+	for _, v := range s.VIPs {
+		if v.KeepsConnections {
+			names = append(names, v.Name)
+		}
+	}
+	return names
+}
+
+// DescribeKeptVIPs explains a result of KeptVIPs to the administrator.
+func DescribeKeptVIPs(names []string) string {
+	return "this host still serves connections to " + strings.Join(names, ", ") + " from an earlier failover, for up to 24 hours; " +
+		"a reboot or a stop of the proxy cuts them"
 }
 
 // Count is the number of times that a VIP has entered a state for one reason.

@@ -116,6 +116,9 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 	if err != nil {
 		return "", err
 	}
+	if kept := p.status().KeptVIPs(); len(kept) > 0 {
+		notes += "; " + vipclient.DescribeKeptVIPs(kept)
+	}
 	if owned := ownedVIPs(p.status()); len(owned) > 0 {
 		return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")) + notes, nil
 	}

@@ -40,6 +40,7 @@ type drainer struct {
 	configured        drainableVIPs                 // the VIPs from headgate.yaml
 	current           atomic.Pointer[drainableVIPs] // configured, plus the addresses of Services
 	interfacesChanged chan struct{}                 // signals that the interfaces in current have changed; capacity 1
+	extensibleChanged chan struct{}                 // signals that extensible has a new VIP; capacity 1
 	whyUnavailable    map[drainFamily]string        // why draining does not work for an IP family; no entry if it works
 	queue             chan forwardUpdate            // updates that run applies in the background
 	host              election.Host
@@ -52,8 +53,9 @@ type drainer struct {
 	// with the current ID has begun after the move, so it is certainly this host's own.
 	takeoverIDs map[string]uint32
 
-	mu    sync.Mutex // guards owned
-	owned map[string]bool
+	mu         sync.Mutex // guards owned and extensible
+	owned      map[string]bool
+	extensible map[string]bool // the VIPs whose drain is extended while they have connections
 
 	updateMu     sync.Mutex     // guards lastSequence; held while a queued update is applied
 	lastSequence map[string]int // sequence number of the newest update for each VIP
@@ -83,6 +85,8 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger) *drai
 		keepDuration:      time.Duration(c.VIP.KeepFlows),
 		log:               log,
 		interfacesChanged: make(chan struct{}, 1),
+		extensibleChanged: make(chan struct{}, 1),
+		extensible:        map[string]bool{},
 		configured:        drainableVIPs{addressesByVIP: map[string][]netip.Addr{}, interfaceByVIP: map[string]string{}},
 		whyUnavailable:    map[drainFamily]string{},
 		queue:             make(chan forwardUpdate, maxQueued),
@@ -273,7 +277,7 @@ func (d *drainer) close() {
 	}
 }
 
-func (d *drainer) status() []vipclient.Flow {
+func (d *drainer) status(vips []speaker.VIPStatus) []vipclient.Flow {
 	list := []vipclient.Flow{}
 	if d.kernel == nil {
 		return list
@@ -283,6 +287,12 @@ func (d *drainer) status() []vipclient.Flow {
 		owns := d.owns(vip)
 		for _, a := range addresses {
 			owned[a] = owns
+		}
+	}
+	whileInUse := map[netip.Addr]bool{}
+	for _, v := range vips {
+		for _, a := range d.addresses(v.Name) {
+			whileInUse[a] = v.KeepsConnections
 		}
 	}
 	for _, f := range d.kernel.Status() {
@@ -295,7 +305,7 @@ func (d *drainer) status() []vipclient.Flow {
 		if f.Role != roleToShow {
 			continue
 		}
-		flow := vipclient.Flow{VIP: f.VIP.String(), Role: f.Role.String(), Until: f.Until}
+		flow := vipclient.Flow{VIP: f.VIP.String(), Role: f.Role.String(), Until: f.Until, WhileInUse: whileInUse[f.VIP]}
 		if f.To.IsValid() {
 			flow.To = f.To.String()
 		}
@@ -327,8 +337,8 @@ func (d *drainer) drainDuration() time.Duration {
 	return d.keepDuration
 }
 
-// drainAfterCrash lets nginx finish its current requests after the VIP process has died, by keeping this host's VIPs on the loopback
-// interface for speaker.CrashGrace. It must run before the addresses are removed from their interfaces.
+// drainAfterCrash keeps the connections as a planned move does, so that the next VIP process can ask for their packets. It must run before
+// the addresses are removed from their interfaces.
 func drainAfterCrash(c config.Config, log *slog.Logger) error {
 	paths := vipclient.PathsOf(c)
 	if c.VIP.KeepFlows == 0 || len(c.Gossip.Peers) == 0 {
@@ -352,5 +362,5 @@ func drainAfterCrash(c config.Config, log *slog.Logger) error {
 	for _, a := range held {
 		vips = append(vips, a.IP)
 	}
-	return kernelDrainer.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), speaker.CrashGrace)))
+	return kernelDrainer.Keep(vips, time.Now().Add(time.Duration(c.VIP.KeepFlows)))
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"headgate/internal/wakeup"
 	"headgate/vip/drain"
 	"headgate/vip/election"
 	"headgate/vip/speaker"
@@ -29,6 +30,13 @@ func (d *drainer) onTransition(transition speaker.Transition) {
 	vip := transition.VIP
 	d.mu.Lock()
 	d.owned[vip] = transition.To == speaker.Active
+	if transition.Drains || transition.To == speaker.Active {
+		delete(d.extensible, vip)
+	}
+	if transition.ExtendsDrain {
+		d.extensible[vip] = true
+		defer wakeup.Send(d.extensibleChanged)
+	}
 	d.mu.Unlock()
 	delete(d.takeoverIDs, vip)
 	if d.kernel == nil || len(d.addresses(vip)) == 0 {
@@ -36,10 +44,7 @@ func (d *drainer) onTransition(transition speaker.Transition) {
 	}
 	switch {
 	case transition.Drains:
-		if err := d.kernel.Keep(d.addresses(vip), time.Now().Add(d.keepDuration)); err != nil {
-			d.log.Warn("open connections may not survive the move", "vip", vip, "err", err)
-		}
-		d.forwardToNextInRing(vip, d.applyAsync)
+		d.keep(vip, d.keepDuration)
 	case transition.To == speaker.Active:
 		d.attract(vip)
 		if transition.Reason == speaker.HandedOver && !d.hasRing(vip) {
@@ -47,6 +52,13 @@ func (d *drainer) onTransition(transition speaker.Transition) {
 			d.forward(vip, nextHop{host: transition.Member, ring: chain}, d.applyNow)
 		}
 	}
+}
+
+func (d *drainer) keep(vip string, duration time.Duration) {
+	if err := d.kernel.Keep(d.addresses(vip), time.Now().Add(duration)); err != nil {
+		d.log.Warn("open connections may not survive the move", "vip", vip, "err", err)
+	}
+	d.forwardToNextInRing(vip, d.applyAsync)
 }
 
 // attract prepares the kernel for the packets of other hosts' connections, which the next announcement brings here.
@@ -110,7 +122,7 @@ func (d *drainer) forward(vip string, next nextHop, apply func(forwardUpdate)) {
 	now := time.Now()
 	before := d.nextHops[vip]
 	next.updatedAt = before.updatedAt
-	if next == before && now.Sub(before.updatedAt) < min(recent, d.keepDuration/2) {
+	if next == before && now.Sub(before.updatedAt) < min(recent, d.keepDuration/4) {
 		return
 	}
 	next.updatedAt = now

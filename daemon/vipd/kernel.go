@@ -210,7 +210,7 @@ func (k *kernel) afterGracePeriod(name, why string) string {
 }
 
 // Cleanup removes the VIPs after the VIP process has died, and returns a description of what it did. systemd runs it as ExecStopPost. It
-// first arranges for nginx to finish its current requests. If no other host could take over, it leaves the VIPs in place, until they expire
+// first keeps the open connections. If no other host could take over, it leaves the VIPs in place, until they expire
 // or the next process adopts them.
 func Cleanup(c config.Config, log *slog.Logger) (string, error) {
 	paths := vipclient.PathsOf(c)

@@ -207,6 +207,7 @@ func (p *Process) openSpeaker() error {
 
 		DrainTime:       p.drainer.drainDuration(),
 		DrainDeadlines:  p.drainer.drainDeadlines(),
+		OnDrainExtended: p.drainer.keep,
 		OnHoldersChange: p.drainer.setRingMembers,
 		FlowsCopiedTo:   p.services.flowsCopiedTo,
 		OnConflictWon:   p.onConflictWon,
@@ -290,7 +291,7 @@ func (p *Process) Run(ctx context.Context) error {
 			p.awaitBetterAddress,
 			p.routers.sessions.Run, p.routers.run, p.routers.loopback.run, p.rehash.run,
 			p.grader.run, p.runProxyCheck,
-			p.hooks.run, p.drainer.run,
+			p.hooks.run, p.drainer.run, p.watchConnectionsInUse,
 			p.kernel.addresses.Run, p.wire.run,
 			p.notifySystemd,
 		)

@@ -53,7 +53,7 @@ func (p *Process) status() vipclient.Status {
 	s.Scheduler = p.scheduler
 	s.Routes = p.countRoutes()
 	if p.speaker != nil {
-		s.Flows = p.drainer.status()
+		s.Flows = p.drainer.status(s.VIPs)
 		s.Hook = p.floating.status()
 		s.Counts = p.transitionCounts.list()
 	}

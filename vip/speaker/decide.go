@@ -169,6 +169,7 @@ func (m *machine) giveUp(vip *vipState, now time.Time, change stateChange) {
 	if !hasNextOwner && !mayHaveMissedTakeover {
 		vip.lastRelease = releaseNotice{term: vip.term, at: now, host: m.Host}
 	}
+	change.isCausedByFault = m.isCausedByFault(vip, change.reason)
 	vip.tenure = tenure{}
 	m.changeState(vip, now, change)
 }
@@ -359,7 +360,7 @@ func (m *machine) takeOwnership(vip *vipState, now time.Time, change stateChange
 	if change.reason == OwnerCrashed || change.reason == OwnerSilent || change.reason == Vacant {
 		contestFor = m.assessVacancy(vip, now).contestFor
 	}
-	vip.tenure = tenure{announcements: announcements{last: now}}
+	vip.tenure = tenure{announcements: announcements{last: now}, tookOverAfterFault: isTakeoverAfterFault(vip, change.reason)}
 	if change.reason == OwnerSilent {
 		vip.rivals.replaced = change.member
 	} else {

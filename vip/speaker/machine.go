@@ -137,6 +137,9 @@ func (m *machine) step(now time.Time) time.Time {
 	for _, vip := range m.vipStates {
 		m.announceIfDue(vip, now) // only now, because the kernel must have the addresses
 	}
+	for _, vip := range m.vipStates {
+		m.extendDrain(vip, now)
+	}
 	m.finishStop(now)
 	m.publish(now)
 	m.lastStep = now

@@ -19,7 +19,7 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 		m.handleMemberState(now, peer, event.State)
 	case MemberCrashed:
 		m.reannounceAfterLoss(now, peer)
-		peer.holdUntil = now.Add(CrashGrace)
+		peer.holdUntil = now.Add(pauseHold)
 		peer.markDead(now, event.Reason)
 		peer.crashed = true
 	case MemberSilent:

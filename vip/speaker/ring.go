@@ -42,14 +42,9 @@ func NextInRing(self Holder, others []Holder) (Holder, bool) {
 	return ring[(slices.Index(ring, self)+1)%len(ring)], true
 }
 
-const (
-	// pauseHold is how long a host that has stopped responding keeps its connections, in case it is only paused or cut off. It covers a
-	// pause of 2.5 s and the heartbeats around it. keepalived's defaults take over, and so reset the connections, after 2.6 to 3.6 s.
-	pauseHold = 2900 * time.Millisecond
-	// CrashGrace is how long a host whose VIP process has crashed stays in the ring, so that its proxy can finish its requests. The time
-	// is short, because nobody reports whether that host still responds.
-	CrashGrace = 2 * time.Second
-)
+// pauseHold is how long a host that has stopped responding keeps its connections, in case it is only paused, cut off or restarting. It
+// covers a pause of 2.5 s and the heartbeats around it. keepalived's defaults take over, and so reset the connections, after 2.6 to 3.6 s.
+const pauseHold = 2900 * time.Millisecond
 
 // ringHolders returns the other hosts in the VIP's ring. It returns nil, rather than an empty list, if no ring is possible because a
 // host runs an older release that always forwards to the previous owner.
@@ -121,24 +116,23 @@ func (m *machine) updateRing(vip *vipState, now time.Time) {
 	if m.OnHoldersChange == nil || !hasRing || !m.startupWaitOver {
 		return
 	}
-	if holders := m.ringHolders(vip, now); vip.holders.update(holders) {
+	holders := m.ringHolders(vip, now)
+	isRenewalDue := vip.state == Active && len(holders) > 0 && now.Sub(vip.holders.reportedAt) >= m.DrainTime/2
+	if isRenewalDue || vip.holders.differFrom(holders) {
+		vip.holders = reportedHolders{list: holders, reportedAt: now}
 		m.OnHoldersChange(vip.Name, holders)
 	}
 }
 
 // reportedHolders is the list that Config.OnHoldersChange has last received.
 type reportedHolders struct {
-	list     []Holder
-	reported bool
+	list       []Holder
+	reportedAt time.Time
 }
 
-// update stores the list, and reports whether it is news. nil (no ring is possible) differs from an empty list.
-func (r *reportedHolders) update(list []Holder) bool {
-	if r.reported && (list == nil) == (r.list == nil) && slices.Equal(list, r.list) {
-		return false
-	}
-	*r = reportedHolders{list: list, reported: true}
-	return true
+// nil (no ring is possible) differs from an empty list.
+func (r *reportedHolders) differFrom(list []Holder) bool {
+	return r.reportedAt.IsZero() || (list == nil) != (r.list == nil) || !slices.Equal(list, r.list)
 }
 
 // trackUsability notes since when the proxy has hung or a link has been down. A dead proxy does not count, because the kernel then resets

@@ -191,11 +191,14 @@ type Config struct {
 	DrainTime time.Duration
 	// DrainDeadlines lets a DrainTime continue across a restart. It holds, by VIP name, the end of each DrainTime that began before it.
 	DrainDeadlines map[string]time.Time
+	// OnDrainExtended is called from the goroutine of Run when a VIP's connections must be kept for d from now on. It may be nil.
+	OnDrainExtended func(vip string, d time.Duration)
 	// OnHoldersChange receives the "holders" of a VIP: the other hosts that may still have open connections to it. For example, after the
 	// VIP has moved from host A to this host, the packets of A's connections arrive here, and must be forwarded to A. With several holders,
 	// each passes the packets that are not its own to the next. The list is nil if a member's release is too old for this forwarding.
 	//
-	// The function is called from the goroutine of Run when the list changes, before any resulting transition. It may be nil.
+	// The function is called from the goroutine of Run when the list changes, before any resulting transition. An owner repeats the call
+	// well within each DrainTime, because a holder may extend its drain. It may be nil.
 	OnHoldersChange func(vip string, holders []Holder)
 	// FlowsCopiedTo reports whether a member knows the flows that this host's kernel forwards. It is called from the goroutine of Run,
 	// must not block, and may be nil.

@@ -57,6 +57,8 @@ type VIPStatus struct {
 	Released    bool          `json:"released"`      // the administrator has told this host to give the VIP up
 	Takeovers   uint64        `json:"becameActive"`  // how often this host has taken the VIP
 	Views       []View        `json:"views"`         // one per host, including this host
+	// KeepsConnections is set while this standby keeps connections from a fault for as long as they are in use.
+	KeepsConnections bool `json:"keepsConnections,omitempty"`
 	// OwnerSince is when this host first saw Owner.
 	OwnerSince time.Time `json:"ownerSince,omitzero"`
 	// ForeignMAC is a machine outside the group that has recently claimed the VIP while this host owned it, most recently at ForeignAt.
@@ -198,6 +200,8 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 		Servers:     vip.bgp.servers,
 		Excluded:    vip.bgp.combinedPath.Excluded,
 		Converging:  vip.routersMayStillSend(now),
+
+		KeepsConnections: vip.drainExtension.isActive,
 	}
 	// The machine may have turned out to be a member whose heartbeats had not arrived yet.
 	if vip.conflicts.hasRecentForeignClaim(now) && m.memberWithMAC(vip.conflicts.foreignMAC) == nil {

@@ -97,6 +97,8 @@ type Transition struct {
 	At       time.Time     `json:"at"`
 	// Drains is set if this host has given the VIP up, and keeps serving its open connections for Config.DrainTime.
 	Drains bool `json:"-"`
+	// ExtendsDrain is set if they are kept for longer while they are in use. The caller must report that with SetVIPsInUse.
+	ExtendsDrain bool `json:"-"`
 }
 
 const maxRecentTransitions = 32
@@ -107,6 +109,8 @@ type stateChange struct {
 	reason Reason
 	member election.Host
 	detail string
+
+	isCausedByFault bool
 }
 
 // The kernel is updated later in the same step.
@@ -122,9 +126,15 @@ func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	vip.stateSince = now
 	vip.reason = c.reason
 	m.desiredAddressesCache = nil
-	t.Drains = t.From == Active && m.keepsConnections(vip, c.reason)
+	wasLeftByCrash := t.From == Init && c.to == Backup && vip.adoptable
+	t.Drains = (t.From == Active || wasLeftByCrash) && m.keepsConnections(vip, c.reason)
+	t.ExtendsDrain = t.Drains && c.isCausedByFault && !vip.Mode.BGP()
 	if t.Drains {
 		vip.drainUntil = now.Add(m.DrainTime)
+		vip.drainExtension = drainExtension{}
+	}
+	if t.ExtendsDrain {
+		vip.drainExtension.limit = now.Add(maxExtendedDrain)
 	}
 	// After a planned move, this host keeps announcing the VIP for convergenceTime, until the routers have learned the new owner's route.
 	if t.From == Active && c.reason == HandedOver && vip.Mode == ByOwner {

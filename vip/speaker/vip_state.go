@@ -35,7 +35,8 @@ type vipState struct {
 	releasedByAdmin bool
 	lastRelease     releaseNotice // the latest report that an owner has given the VIP up
 	drainUntil      time.Time     // the end of connection draining after this host has lost the VIP
-	unusableSince   stopwatch     // runs while this host's connections cannot make progress
+	drainExtension  drainExtension
+	unusableSince   stopwatch // runs while this host's connections cannot make progress
 	holders         reportedHolders
 	kernelBackoff   kernelBackoff
 	conflicts       conflictHistory
@@ -51,11 +52,12 @@ type tenure struct {
 	takeover takeover // for the state Backup
 
 	// These are for the state Active.
-	announcements  announcements
-	rivals         rivalWatch
-	handover       handover
-	handoverDelays handoverDelays
-	pin            pin
+	tookOverAfterFault bool
+	announcements      announcements
+	rivals             rivalWatch
+	handover           handover
+	handoverDelays     handoverDelays
+	pin                pin
 }
 
 func newVIPState(v VIP) *vipState {

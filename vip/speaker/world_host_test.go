@@ -41,9 +41,10 @@ type simHost struct {
 	// linkErr is the error that the fake kernel returns when the process looks up its network interface.
 	linkErr error
 
-	drainDeadlines   map[string]time.Time // by VIP name: when connection draining ends; survives a restart
-	ringHolders      map[string][]Holder  // by VIP name: the other hosts that may still have connections, as last reported
-	lacksRingSupport bool                 // simulates a release that cannot forward other hosts' connections
+	drainDeadlines    map[string]time.Time // by VIP name: when connection draining ends; survives a restart
+	ringHolders       map[string][]Holder  // by VIP name: the other hosts that may still have connections, as last reported
+	holdersReportedAt time.Duration
+	lacksRingSupport  bool // simulates a release that cannot forward other hosts' connections
 
 	decidesByTerm bool // simulates release 0.6 and older; see world_releases_test.go
 	isCutOff      bool // no frame reaches the host or leaves it, although it has a carrier
@@ -102,7 +103,8 @@ func (h *simHost) start() {
 		Host: h.name, VIPs: h.sim.vips, ExpectedMembers: len(h.sim.hosts) - 1, Timing: h.sim.timing, Kernel: h, Wire: h, Publisher: h,
 		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
 		DrainTime: h.sim.drainTime, DrainDeadlines: h.drainDeadlines,
-		OnHoldersChange: func(vip string, holders []Holder) { h.ringHolders[vip] = holders },
+		OnDrainExtended: func(vip string, d time.Duration) { h.drainDeadlines[vip] = h.clock().Add(d) },
+		OnHoldersChange: func(vip string, holders []Holder) { h.ringHolders[vip], h.holdersReportedAt = holders, h.sim.now },
 		Grade:           h.grade, Routers: &h.routers, OnServersChange: h.routers.recordServers, Resumed: h.bootNumber > 1,
 		FlowsCopiedTo: h.hasCopiedFlowsTo, OnConflictWon: func(string) { h.conflictsWon++ },
 	}

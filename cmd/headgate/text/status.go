@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/api/vipclient"
 	"headgate/cmd/headgate/text/terminal"
 	"headgate/gateway/failure"
 	"headgate/internal/health"
@@ -226,6 +227,9 @@ func (p *statusPage) printProcess(label string, process *admin.Process) {
 		p.AddLine(label, "DOES NOT ANSWER")
 	case p.verbose:
 		p.AddLine(label, "%s, PID %d", cmp.Or(process.Version, "an older release"), process.PID)
+	}
+	if process != nil && len(process.KeptVIPs) > 0 {
+		p.AddLine("standby", "%s", vipclient.DescribeKeptVIPs(process.KeptVIPs))
 	}
 }
 

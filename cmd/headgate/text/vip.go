@@ -244,7 +244,8 @@ func (p *vipPage) printFlows(list []vipclient.Flow) {
 		if f.To != "" {
 			to = " to " + f.To
 		}
-		p.AddLine("connections", "of %s: %s%s for %s", f.VIP, f.Role, to, f.Until.Sub(p.now).Round(time.Second))
+		duration := ifElse(f.WhileInUse, "as long as they are in use, at most 24 hours", f.Until.Sub(p.now).Round(time.Second).String())
+		p.AddLine("connections", "of %s: %s%s for %s", f.VIP, f.Role, to, duration)
 	}
 }
 

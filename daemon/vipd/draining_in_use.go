@@ -1,0 +1,96 @@
+package vipd
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"maps"
+	"net/netip"
+	"os"
+	"time"
+
+	"headgate/internal/process"
+	"headgate/internal/realtime"
+)
+
+// maxUseCheckInterval limits how long the status reports connections that have ended.
+const maxUseCheckInterval = 10 * time.Second
+
+// watchConnectionsInUse tells the speaker which of the VIPs that a fault has moved away still have connections here.
+func (p *Process) watchConnectionsInUse(ctx context.Context) error {
+	d := p.drainer
+	var nextCheck <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-d.extensibleChanged:
+		case <-nextCheck:
+		}
+		nextCheck = nil
+		vipOf := d.extensibleAddresses()
+		if len(vipOf) == 0 {
+			continue
+		}
+		nextCheck = time.After(min(d.keepDuration/4, maxUseCheckInterval))
+		inUse, err := readVIPsInUse(vipOf)
+		if err != nil {
+			d.log.Warn("connections from before a failback may be cut after vip.keepFlows", "err", err)
+			continue
+		}
+		_ = p.speaker.SetVIPsInUse(ctx, inUse) // fails only while the process stops
+	}
+}
+
+// extensibleAddresses maps the kept addresses whose drain may be extended to their VIPs.
+func (d *drainer) extensibleAddresses() map[netip.Addr]string {
+	d.mu.Lock()
+	extensible := maps.Clone(d.extensible)
+	d.mu.Unlock()
+	vipOf := map[netip.Addr]string{}
+	for vip := range extensible {
+		for _, a := range d.filterDraining(d.addresses(vip)) {
+			vipOf[a] = vip
+		}
+	}
+	return vipOf
+}
+
+func readVIPsInUse(vipOf map[netip.Addr]string) ([]string, error) {
+	var tables []io.Reader
+	for _, name := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
+		table, err := os.Open(name)
+		if errors.Is(err, fs.ErrNotExist) && len(tables) > 0 { // IPv6 is off.
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _ = table.Close() }() // nothing was written
+		tables = append(tables, table)
+	}
+	return findVIPsInUse(io.MultiReader(tables...), vipOf), nil
+}
+
+func findVIPsInUse(sockets io.Reader, vipOf map[netip.Addr]string) (inUse []string) {
+	const listening = "0A"
+	remaining := maps.Clone(vipOf)
+	for s := range process.ScanSockets(sockets) {
+		realtime.Yield()
+		local := s.Local.Addr().Unmap()
+		vip, isKept := remaining[local]
+		isClosed := s.Inode == 0 // No process has the socket any more, as in TIME_WAIT.
+		// The host's own programs reach a kept address on the loopback, so their new connections would keep it forever.
+		isFromThisHost := s.Remote.Addr().Unmap() == local
+		if !isKept || isClosed || isFromThisHost || s.State == listening {
+			continue
+		}
+		inUse = append(inUse, vip)
+		maps.DeleteFunc(remaining, func(_ netip.Addr, name string) bool { return name == vip })
+		if len(remaining) == 0 {
+			break
+		}
+	}
+	return inUse
+}
