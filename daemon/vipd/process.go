@@ -63,6 +63,7 @@ type Process struct {
 	rehash           *rehash
 	drainer          *drainer
 	proxyHealth      *proxyCheck
+	classes          *classGuard
 	grader           *grader
 	hooks            *hooks
 	transitionCounts *transitionCounts
@@ -121,6 +122,10 @@ func (p *Process) open(ctx context.Context) error {
 	// before the heartbeat connections exist. The kernel will then close them after those connections.
 	p.wire.openEarly(onLink.All())
 	p.proxyHealth = newProxyCheck(p.config, p.log.With("component", "proxy"))
+	p.classes = newClassGuard(p.config, func(ctx context.Context, addresses []netip.Addr) {
+		_ = p.speaker.SetWithheld(ctx, addresses) // fails only while the process stops
+	})
+	p.proxyHealth.onState = p.classes.observe
 	p.grader = p.newGrader()
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
 	p.drainer = newDrainer(p.config, p.host, p.paths.FormerVIPs, p.log.With("component", "flows"))
@@ -199,6 +204,7 @@ func (p *Process) openSpeaker() error {
 		VIPs:          p.routers.configuredVIPs,
 		AddressGroups: p.services.placementInSpeaker.groups,
 		ImpededVIPs:   p.services.blocked.Load().vips,
+		Withheld:      p.classes.addresses(),
 		Grade:         initialGrade(),
 		IgnoreGrade:   !p.config.VIP.MoveByGrade,
 

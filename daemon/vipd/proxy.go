@@ -39,12 +39,15 @@ type proxyCheck struct {
 	veto       func() string               // returns another reason why this host must not serve, or ""
 
 	streamProcess relayCheck
+	// onState gets each state before the health that results from it is sent. While it returns true, the state is polled more often.
+	onState func(ctx context.Context, state luapush.State) bool
 
 	workerPIDs       []int  // the PIDs of nginx's workers, from the last poll
 	luaBuild         string // the version of nginx's Lua code, from the last poll
 	buildWithoutEcho string // a value of luaBuild that has proved too old to support echoes
 	// workersChanged is set if the last poll found different workers. More may be starting, so the state must be polled again soon.
 	workersChanged bool
+	awaitsChange   bool // the last result of onState
 }
 
 const (
@@ -143,6 +146,9 @@ func (check *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool)
 		}
 		result, timerOnTime, responded := awaitResult(ctx, results, limit)
 		if responded {
+			if result.err == nil && check.onState != nil {
+				check.awaitsChange = check.onState(ctx, result.state)
+			}
 			return check.evaluate(result)
 		}
 		if ctx.Err() != nil {

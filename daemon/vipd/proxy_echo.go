@@ -25,6 +25,7 @@ const (
 	overdueEchoDeduction = 2*echoInterval - statePollInterval
 	// maxStatePollInterval is how often the state is polled while echoes succeed. A poll costs as much as twenty echoes.
 	maxStatePollInterval = 5 * time.Second
+	waitingPollInterval  = 250 * time.Millisecond
 )
 
 type echoer interface {
@@ -63,7 +64,11 @@ func (check *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 	sentAt := time.Now()
 	// Regular polls are aligned to the clock, for example at 12:00:05 and 12:00:10. The echo that is sent at that moment is the session's
 	// last. Its timer may fire a little early, so leave a margin of half an echo interval.
-	nextPollAt := time.Now().Add(tick.Until(maxStatePollInterval))
+	interval := maxStatePollInterval
+	if check.awaitsChange {
+		interval = waitingPollInterval
+	}
+	nextPollAt := time.Now().Add(tick.Until(interval))
 	lastEchoFrom := nextPollAt.Add(-echoInterval / 2)
 	// If the timer cannot be created, the caller falls back to polling.
 	_ = check.every(ctx, echoInterval, func() {

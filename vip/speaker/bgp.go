@@ -105,7 +105,7 @@ func (m *machine) readPathsOfARPVIP(vip *vipState) {
 }
 
 func (m *machine) updateImpeded(vip *vipState) {
-	vip.impeded = slices.Contains(m.ImpededVIPs, vip.Name) || vip.bgp.combinedPath.Impeded
+	vip.impeded = slices.Contains(m.ImpededVIPs, vip.Name) || vip.bgp.combinedPath.Impeded || len(vip.withheld) > 0
 }
 
 func (m *machine) bgpObstacle(vip *vipState) string {

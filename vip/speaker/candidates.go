@@ -22,6 +22,8 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 		}
 	}
 	switch {
+	case vip.isWithheld():
+		return "the proxy does not know its Ingress class yet"
 	case len(vip.Addresses) == 0: // all its addresses were added at run time, and no probe has shown yet that any of them is free
 		return "its addresses are still being probed, or other machines use them: see 'headgate services'"
 	case vip.releasedByAdmin:

@@ -88,6 +88,7 @@ func mergeIntoVIPs(vips, groups []VIP) (configuredVIPs, separateGroups []VIP) {
 
 // A new address for which needsProbe is true stays pending until it is probed.
 func (m *machine) setGroups(now time.Time, groups []VIP, needsProbe func(Address) bool) {
+	m.AddressGroups = groups
 	configuredVIPs, separateGroups := mergeIntoVIPs(m.VIPs, groups)
 	m.updateConfiguredVIPs(now, configuredVIPs)
 	m.removeUnlistedGroups(now, separateGroups)
@@ -99,13 +100,7 @@ func (m *machine) setGroups(now time.Time, groups []VIP, needsProbe func(Address
 
 func (m *machine) updateConfiguredVIPs(now time.Time, vips []VIP) {
 	for _, spec := range vips {
-		vip := m.findOrAddVIP(spec, now)
-		if !slices.Equal(vip.Addresses, spec.Addresses) {
-			vip.Addresses = spec.Addresses
-			vip.addressStrings = newVIPState(spec).addressStrings
-			m.desiredAddressesCache = nil
-			m.linksStale = true
-		}
+		m.setConfiguredAddresses(m.findOrAddVIP(spec, now), spec.Addresses, now)
 	}
 }
 

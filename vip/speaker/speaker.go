@@ -167,6 +167,9 @@ type Config struct {
 	AddressGroups []VIP
 	// ImpededVIPs names the VIPs and address groups that this host cannot fully serve. In their elections, it has the worst health grade.
 	ImpededVIPs []string
+	// Withheld lists addresses of VIPs that this host neither configures nor announces, because its proxy would serve the wrong routes there.
+	// The other addresses of those VIPs stay in service.
+	Withheld []netip.Addr
 	// Grade is the health of this host until SetFitness is called. The zero value means healthy.
 	Grade grade.Assessment
 	// IgnoreGrade makes this host keep its VIPs although another host would serve better.

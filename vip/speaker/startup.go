@@ -14,12 +14,9 @@ func (m *machine) start(now time.Time) {
 	m.lastStep = now
 	m.linksStale = true
 	m.beginStartupWait(now)
-	inKernel, err := m.Kernel.Held()
-	if err != nil {
-		m.Log.Warn("addresses of the previous run are unknown: none is adopted", "err", err)
-	}
-	isMissing := missingFrom(inKernel)
-	m.setGroups(now, m.AddressGroups, isMissing)
+	inKernel := m.inheritedAddresses()
+	m.setGroups(now, m.AddressGroups, missingFrom(inKernel))
+	m.findAdoptableVIPs(inKernel)
 	for _, vip := range m.vipStates {
 		vip.stateSince = now
 		// If a previous process has served the BGP VIPs (Resumed), this host may still have their connections. It keeps serving these
@@ -27,8 +24,25 @@ func (m *machine) start(now time.Time) {
 		if vip.Mode.BGP() && m.Resumed {
 			vip.drainUntil = now.Add(m.DrainTime)
 		}
-		// A Routed address is not checked: the router reaches it through another address of the VIP.
-		isLost := func(a Address) bool { return !a.Routed && isMissing(a) }
+	}
+}
+
+func (m *machine) inheritedAddresses() []Address {
+	inKernel, err := m.Kernel.Held()
+	if err != nil {
+		m.Log.Warn("addresses of the previous run are unknown: none is adopted", "err", err)
+	}
+	return inKernel
+}
+
+func (m *machine) findAdoptableVIPs(inKernel []Address) {
+	isMissing := missingFrom(inKernel)
+	// A Routed address is not checked: the router reaches it through another address of the VIP.
+	isLost := func(a Address) bool { return !a.Routed && isMissing(a) }
+	for _, vip := range m.vipStates {
+		if vip.state != Init {
+			continue
+		}
 		vip.adoptable = !vip.Mode.BGP() && len(vip.Addresses) > 0 && !slices.ContainsFunc(vip.Addresses, isLost)
 	}
 }

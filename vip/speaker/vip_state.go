@@ -16,6 +16,7 @@ type vipState struct {
 	VIP
 	interfaces      []string      // the distinct interfaces of the addresses
 	addressStrings  []string      // the addresses formatted for Status, which shares the slice
+	withheld        []string      // the configured addresses that are left out of Addresses
 	onlyIPv4Slash32 bool          // all addresses are IPv4 /32, so they depend on other routes of the interface
 	group           *addressGroup // set only if the VIP's addresses can change at run time
 	bgp             bgpState

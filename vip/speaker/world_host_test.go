@@ -55,6 +55,8 @@ type simHost struct {
 	ungraded bool             // simulates release 0.3, which neither sends nor reads a health grade
 	grade    grade.Assessment // survives a restart, because it comes from the separate daemon
 
+	withheld []netip.Addr // at the next start
+
 	routers simRouters // the fake BGP side of this host
 
 	publishedState []byte // the last message that the state machine has published, in encoded form; each heartbeat carries it
@@ -101,7 +103,7 @@ func (h *simHost) start() {
 	h.queuedEvents = nil
 	c := Config{
 		Host: h.name, VIPs: h.sim.vips, ExpectedMembers: len(h.sim.hosts) - 1, Timing: h.sim.timing, Kernel: h, Wire: h, Publisher: h,
-		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
+		Log: slog.New(slog.DiscardHandler), Observe: h.observe, Withheld: h.withheld,
 		DrainTime: h.sim.drainTime, DrainDeadlines: h.drainDeadlines,
 		OnDrainExtended: func(vip string, d time.Duration) { h.drainDeadlines[vip] = h.clock().Add(d) },
 		OnHoldersChange: func(vip string, holders []Holder) { h.ringHolders[vip], h.holdersReportedAt = holders, h.sim.now },

@@ -16,6 +16,16 @@ local ALL_KEYS = 0
 -- Each worker regularly writes a JSON report on itself to the shared dict `meta`, under this prefix and its PID.
 local WORKER_KEY_PREFIX = "w/"
 
+local function index_class_addresses(port_index)
+    local class_by_address = {}
+    for _, class in ipairs(port_index.classes or {}) do
+        for _, address in ipairs(class.addresses) do
+            class_by_address[address] = class.name
+        end
+    end
+    return class_by_address
+end
+
 function _M.new(deps, http)
     local ngx, dict, meta, encode = deps.ngx, deps.dict, deps.meta, deps.encode
 
@@ -68,6 +78,12 @@ function _M.new(deps, http)
         return json.list(collect_workers(now), function(worker) return encode_worker(worker, now) end)
     end
 
+    local class_addresses
+    local function read_classes()
+        class_addresses = class_addresses or deps.state:kind("setting", index_class_addresses)
+        return class_addresses:get("ports", deps.state:stamp()) or {}
+    end
+
     local function get_state()
         local crash_count, last_crash_ms = crashes.read(meta, deps.now())
         local status_json = encode({
@@ -84,6 +100,7 @@ function _M.new(deps, http)
             -- A capability flag, which release 0.3 lacks. It allows the daemon to send large access control settings once,
             -- as an object to which routes refer, instead of repeating them in each route.
             storedChecks = true,
+            classes = read_classes(),
             workerCrashes = crash_count, lastCrashMs = last_crash_ms,
         })
         -- "loaded" is JSON that says whether nginx restored its configuration from disk when it started.

@@ -85,6 +85,7 @@ describe("a control call", function()
     --   gone: the PID of a worker that has exited
     --   has_proc: true if /proc confirms which workers are alive. Without it, a worker is only assumed to be alive.
     --   now: the current time in seconds
+    --   ports: the pushed object "setting/ports"
     local function call_api(options)
         local dict, meta = fixture.dict(), options.meta or fixture.dict()
         -- Each configuration dict stores its own ID under "boot", here "b". The metadata dict stores the ID of the newest one.
@@ -111,7 +112,11 @@ describe("a control call", function()
         local handle_request = control.new({
             dict = dict, meta = meta, config = { build = "new", generation = "g2" },
             encode = fixture.encode, decode = fixture.decode,
-            state = { refresh = function() return meta.values.revision or 0 end },
+            state = {
+                refresh = function() return meta.values.revision or 0 end,
+                stamp = function() return 1 end,
+                kind = function(_, _, build) return { get = function() return options.ports and build(options.ports) end } end,
+            },
             master_pid = function() return 1 end, nginx_version = "1.22.1",
             retired = function() return options.retired end,
             new_liveness_check = function() return is_worker_alive end,
@@ -143,6 +148,13 @@ describe("a control call", function()
         assert.same({ "new", "g2" }, { status.luaBuild, status.generation })
         assert.equal(1, #status.workers)
         assert.equal(8, status.workers[1].pid)
+    end)
+
+    it("returns the Ingress class of each address that has one", function()
+        local ports = { classes = { { name = "public", addresses = { "192.0.2.20", "2001:db8::20" } } } }
+        assert.same({ ["192.0.2.20"] = "public", ["2001:db8::20"] = "public" }, call_api({ ports = ports }).classes)
+        assert.same({}, call_api({ ports = {} }).classes)
+        assert.same({}, call_api({}).classes)
     end)
 
     it("tells which workers take no more connections", function()
