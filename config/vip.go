@@ -98,6 +98,7 @@ type VIP struct {
 	MoveByGrade bool `mapstructure:"moveByGrade" default:"true" change:"restart of headgate-vip"`
 
 	// How long open connections continue through the old owner after a move, if the kernel supports it; 0s: they are cut.
+	// [After a fault](../operations/failover.md#what-a-pause-a-partition-or-a-death-costs), they may continue for longer.
 	KeepFlows Duration `mapstructure:"keepFlows" default:"300s" range:"0s–24h" change:"restart of headgate-vip"`
 
 	// Port on which the hosts replicate the connection state of TCP and UDP services (over TCP) and, with BGP, tunnel packets to each

@@ -8,10 +8,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/api/vipclient"
 	"headgate/config"
 	"headgate/sync/nginx/luapush"
@@ -34,6 +36,8 @@ type Host struct {
 	// StopDaemon simulates a stop of the headgate daemon (`headgate run`). The lab runs no real daemon, only fakeDaemon below. StopDaemon is
 	// nil until the method Daemon has started fakeDaemon.
 	StopDaemon func()
+
+	gradeReport atomic.Pointer[admin.GradeReport] // nil until ReportGrade is called
 
 	lab        *Lab
 	dir        string

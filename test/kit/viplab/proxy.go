@@ -21,8 +21,7 @@ import (
 
 // Proxy holds the files with which a test host can run nginx without a headgate daemon. Each host gets its own copy.
 //
-// A daemon without any routes has generated the files, so nginx responds to every request with 404. They are nginx.conf, the Lua code, and
-// the file from which nginx restores its routing state at startup.
+// The files are nginx.conf, the Lua code, and the file from which nginx restores its routing state at startup.
 type Proxy struct {
 	dir         string // contains run/ and state/
 	nginxBinary string
@@ -31,12 +30,18 @@ type Proxy struct {
 const listenersYAML = `listeners: {http: ["0.0.0.0:80", "[::]:80"], https: []}`
 
 // GenerateProxy runs the headgate daemon once to generate the files, and stops it when nginx has applied a complete configuration.
-func GenerateProxy(t testing.TB, headgateBinary string) *Proxy {
+// Without Kubernetes objects, nginx responds to every request with 404.
+func GenerateProxy(t testing.TB, headgateBinary string, objects ...string) *Proxy {
 	t.Helper()
 	dir := shortTempDir(t)
 	manifests := filepath.Join(dir, "manifests")
 	if err := os.Mkdir(manifests, 0o755); err != nil {
 		t.Fatal(err)
+	}
+	if len(objects) > 0 {
+		if err := os.WriteFile(filepath.Join(manifests, "site.yaml"), []byte(strings.Join(objects, "\n")), 0o600); err != nil {
+			t.Fatal(err)
+		}
 	}
 	file := filepath.Join(dir, "headgate.yaml")
 	text := fmt.Sprintf(`manifests: [%q]
@@ -44,6 +49,7 @@ func GenerateProxy(t testing.TB, headgateBinary string) *Proxy {
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}
 metrics: {listen: ""}
 status: {enabled: false}
+reach: {mode: pod}
 stateDir: %q
 runtimeDir: %q
 `, manifests, listenersYAML, filepath.Join(dir, "state"), filepath.Join(dir, "run"))

@@ -29,9 +29,10 @@ func TestVIP(t *testing.T) {
 	product.DependOnSources(t, "vip")
 	proxy := viplab.GenerateProxy(t, headgateBinary)
 	t.Run("busy machine", func(t *testing.T) { testCPUSaturated(t, proxy) }) // not parallel, because it saturates the CPU
-	// This scenario is not parallel either. Its requests must finish within the two seconds for which the new owner forwards old connections
-	// to the previous owner.
+	// This scenario is not parallel either. Its requests must finish within the 2.9 s for which the new owner forwards old connections
+	// to the previous owner. The next one must restart a process within that time.
 	t.Run("connections under way when the speaker is killed", func(t *testing.T) { testConnectionsSurviveSpeakerKill(t, proxy) })
+	t.Run("killed and restarted at once", func(t *testing.T) { testKilledAndRestartedAtOnce(t, proxy) })
 	for _, scenario := range []struct {
 		name string
 		test func(t *testing.T, proxy *viplab.Proxy)
@@ -54,6 +55,9 @@ func TestVIP(t *testing.T) {
 		{"silent cut and heal", testSilentCutAndRepair},
 		{"short faults", testShortFaults},
 		{"short faults with a thousand addresses", testShortFaultsWithManyAddresses},
+		{"connections after a failback", testConnectionsOutlastAFailback},
+		{"connections after a planned failback", testKeepFlowsBoundsAPlannedFailback},
+		{"the owner receives nothing", testOwnerReceivesNothing},
 		{"old connections after a death", testOldConnectionsAreResetAfterADeath},
 		{"floating IP after a partition", testFloatingIPAfterAPartition},
 		{"heartbeats and gossip blocked", testHeartbeatsBlocked},

@@ -1,0 +1,138 @@
+package vip
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
+	"headgate/vip/grade"
+)
+
+const shortKeepFlows = 4 * time.Second
+
+func startPairWithFailback(t *testing.T, proxy *viplab.Proxy) (lab *failoverLab, preferred, standby *viplab.Host) {
+	t.Helper()
+	lab = newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 2s")})
+	preferred, standby = lab.Hosts[0], lab.Hosts[1]
+	preferred.Settings = append(preferred.Settings, "priority: 150")
+	for _, h := range lab.Hosts {
+		h.Settings = append(h.Settings, fmt.Sprint("keepFlows: ", shortKeepFlows))
+		h.ReportGrade(t)
+	}
+	lab.Start(t)
+	lab.awaitSoleOwner(t, preferred, "the start")
+	return lab, preferred, standby
+}
+
+func (l *failoverLab) openFlowsAt(t *testing.T, h *viplab.Host) (flows []*viplab.Flows) {
+	t.Helper()
+	netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the VIP", func() bool { return l.holdsVIP(h) })
+	for _, ip := range []netip.Addr{viplab.Web4(), viplab.Web6()} {
+		flows = append(flows, viplab.OpenFlowsWithTimeout(t, l.Client, ip, 3, viplab.WaitTimeout))
+	}
+	return flows
+}
+
+func wantAliveBeyondKeepFlows(t *testing.T, flows []*viplab.Flows) {
+	t.Helper()
+	time.Sleep(3 * shortKeepFlows) // The wait is the test's input.
+	for _, f := range flows {
+		if alive, firstError := f.Survivors(t, time.Now()); alive < f.Count() {
+			t.Fatalf("%d of %d connections are alive: %s", alive, f.Count(), firstError)
+		}
+	}
+}
+
+func awaitAllCut(t *testing.T, flows []*viplab.Flows) {
+	t.Helper()
+	for _, f := range flows {
+		netns.Eventually(t, viplab.WaitTimeout, "the connections are cut", func() bool { return len(f.FailureTimes()) == f.Count() })
+	}
+}
+
+func testConnectionsOutlastAFailback(t *testing.T, proxy *viplab.Proxy) {
+	for name, inject := range map[string]fault{"a pause": hostPaused, "a partition": cutOff} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			lab, preferred, standby := startPairWithFailback(t, proxy)
+			repair := inject(t, lab, preferred)
+			flows := lab.openFlowsAt(t, standby)
+			repair()
+			lab.awaitSoleOwner(t, preferred, "the failback")
+
+			wantAliveBeyondKeepFlows(t, flows)
+
+			for command, want := range map[string]string{"vip status": "as long as they are in use", "drain --wait 0s": "earlier failover"} {
+				if out, _ := standby.Command(t, strings.Fields(command)...); !strings.Contains(out, want) {
+					t.Errorf("%s does not say %q:\n%s", command, want, out)
+				}
+			}
+			standby.ReportGrade(t, grade.SourceUnreadable)
+			awaitAllCut(t, flows)
+		})
+	}
+}
+
+func testKeepFlowsBoundsAPlannedFailback(t *testing.T, proxy *viplab.Proxy) {
+	lab, preferred, standby := startPairWithFailback(t, proxy)
+	preferred.StopVIP(t)
+	flows := lab.openFlowsAt(t, standby)
+	preferred.StartVIP(t)
+	awaitAllCut(t, flows)
+}
+
+// systemd runs the cleanup after a crash. Another supervisor may only start the process again.
+func testKilledAndRestartedAtOnce(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	lab.Start(t)
+	var flows []*viplab.Flows
+	for _, cleanup := range []bool{true, false} { // Each host is killed once, so no earlier drain keeps its address.
+		owner := lab.AwaitSettled(t)
+		flows = append(flows, lab.openFlowsAt(t, owner)...)
+		owner.KillVIP(t)
+		if cleanup {
+			owner.Cleanup(t)
+		}
+		owner.StartVIP(t)
+		lab.awaitSoleOwner(t, lab.Other(owner), "the crash")
+		time.Sleep(addressLifetime) // long enough for the address to expire, if it could
+		for _, f := range flows {
+			if alive, firstError := f.Survivors(t, time.Now()); alive < f.Count() {
+				t.Fatalf("%d of %d connections are alive; cleanup: %t: %s", alive, f.Count(), cleanup, firstError)
+			}
+		}
+	}
+}
+
+func testOwnerReceivesNothing(t *testing.T, proxy *viplab.Proxy) {
+	lab := startPairOnSwitch(t, proxy)
+	for _, h := range lab.Hosts {
+		h.ReportGrade(t)
+	}
+	deaf := lab.AwaitSettled(t)
+	other := lab.Other(deaf)
+	flows := lab.openFlowsAt(t, deaf)
+	cutInput := func(f netns.Fault) {
+		lab.Switch.Set(switchPort(other), switchPort(deaf), f)
+		lab.Switch.Set(netns.End{Namespace: lab.Client, Interface: viplab.Interface}, switchPort(deaf), f)
+	}
+	cutInput(netns.Fault{Cut: true})
+	netns.Eventually(t, viplab.WaitTimeout, "the owner hears nothing", func() bool { return !deaf.Status(t).Members[0].Alive })
+	deaf.ReportGrade(t, grade.NodesUnreachable, grade.SourceUnreadable)
+
+	netns.Eventually(t, viplab.WaitTimeout, "the other host has the VIP", func() bool { return lab.holdsVIP(other) })
+	lab.startClients(t)
+	awaitAllCut(t, flows)
+	for _, f := range flows {
+		if _, firstError := f.Survivors(t, time.Now()); !strings.Contains(firstError, "reset") {
+			t.Errorf("an old connection has ended with %q, want a reset", firstError)
+		}
+	}
+	cutInput(netns.Fault{})
+	lab.awaitSoleOwner(t, other, "the repair")
+	lab.assertClientsRecovered(t, "the repair")
+}
