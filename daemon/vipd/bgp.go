@@ -62,7 +62,7 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	if s.desired != nil && !s.appliedState.Load().bgpPlan.Equal(s.bgpPlan()) {
 		s.reconcile(ctx)
 	}
-	return "the BGP settings are in force", nil
+	return "the BGP settings are applied", nil
 }
 
 func settingsThatNeedRestart(running, next config.Config) (settings []string) {

@@ -100,7 +100,7 @@ func (p *Process) release(ctx context.Context, args vipclient.Order) (string, er
 func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) {
 	statusBeforeDrain := p.groupStatus()
 	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil {
-		return "", fmt.Errorf("note that the host is drained: %w", err)
+		return "", fmt.Errorf("record that the host is drained: %w", err)
 	}
 	if err := p.speaker.Drain(ctx); err != nil {
 		return "", err
@@ -159,7 +159,7 @@ func ownedVIPs(s vipclient.Status) []string {
 
 func (p *Process) undrain(ctx context.Context, _ vipclient.Order) (string, error) {
 	if err := statefile.Remove(p.paths.Drained); err != nil {
-		return "", fmt.Errorf("note that the host is not drained: %w", err)
+		return "", fmt.Errorf("record that the host is no longer drained: %w", err)
 	}
 	if err := p.speaker.Undrain(ctx); err != nil {
 		return "", err

@@ -18,7 +18,7 @@ func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
 	alreadyManagesVIPs := p.speaker != nil
 	newConfig, err := p.Reread()
 	if alreadyManagesVIPs || err != nil || !newConfig.UsesVIPs() {
-		socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process shares addresses already, or its configuration has none"})
+		socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process already manages VIPs, or its configuration has none"})
 		return
 	}
 	socket.WriteJSON(w, http.StatusOK, vipclient.Done{Message: "the VIP process starts over"})
@@ -30,6 +30,6 @@ func (p *Process) awaitStartOver(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	case <-p.firstVIPConfigured:
-		return fmt.Errorf("%w: the configuration has addresses to share now", ErrStartOver)
+		return fmt.Errorf("%w: the configuration now has VIPs", ErrStartOver)
 	}
 }

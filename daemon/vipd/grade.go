@@ -8,7 +8,7 @@ import (
 	"headgate/api/admin"
 	"headgate/internal/tick"
 	"headgate/vip/grade"
-	servedstate "headgate/vip/served"
+	"headgate/vip/served"
 	"headgate/vip/speaker"
 )
 
@@ -16,14 +16,14 @@ const (
 	// daemonGrace is how long the daemon may be unreachable, for example during a restart, before the host's routes count as outdated.
 	daemonGrace = 8 * time.Second
 	// restartGrace is how long a restarted daemon may need for its first sync, in which it reads the cluster and updates nginx. The host
-	// keeps its previous health level meanwhile.
+	// keeps its previous grade meanwhile.
 	restartGrace = time.Minute
 	// quickRetry is the time between two attempts to reach the daemon during daemonGrace, and slowRetry the time afterwards.
 	quickRetry = 100 * time.Millisecond
 	slowRetry  = time.Second
 )
 
-// grader long-polls the daemon for this host's health level ("grade").
+// grader long-polls the daemon for this host's grade.
 type grader struct {
 	// await returns the daemon's report as soon as it differs from the report that the caller already has (known), or else after a timeout.
 	await         func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error)
@@ -43,8 +43,8 @@ func (p *Process) newGrader() *grader {
 			return admin.AwaitGrade(ctx, p.config.RuntimeDir, known)
 		},
 		sendToSpeaker: func(ctx context.Context, r admin.GradeReport) {
-			// SetFitness fails only while the process stops.
-			_ = p.speaker.SetFitness(ctx, speaker.Fitness{Assessment: r.Assessment, Preparing: r.Preparing, LoadedConfig: r.Serves})
+			// SetGrade fails only while the process stops.
+			_ = p.speaker.SetGrade(ctx, speaker.GradeUpdate{Assessment: r.Assessment, Preparing: r.Preparing, LoadedConfig: r.Serves})
 		},
 	}
 }
@@ -122,7 +122,7 @@ func (g *grader) run(ctx context.Context) error {
 
 // A report that is reused must not keep telling the other hosts that the routes have just changed.
 func withRoutesAtRest(r admin.GradeReport) admin.GradeReport {
-	r.Serves.Flags &^= servedstate.Changing
+	r.Serves.Flags &^= served.Changing
 	return r
 }
 

@@ -231,5 +231,5 @@ func Cleanup(c config.Config, log *slog.Logger) (string, error) {
 	if err := addr.Cleanup(paths.Addresses); err != nil {
 		return "", fmt.Errorf("clean up: %w", err)
 	}
-	return "the addresses of the VIPs are off", nil
+	return "the addresses of the VIPs are removed", nil
 }

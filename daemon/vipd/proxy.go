@@ -167,7 +167,7 @@ func (check *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool)
 		}
 		break
 	}
-	return speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: fmt.Sprintf("the proxy says nothing for %s", check.timeout)}
+	return speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: fmt.Sprintf("the proxy has not responded for %s", check.timeout)}
 }
 
 // If a worker crashes while it responds, poll tries again at once: a client may have caused the crash, so it must not move the VIPs. This
@@ -207,7 +207,7 @@ func (check *proxyCheck) evaluate(result pollResult) speaker.Health {
 		// Moving the VIP would cut every connection of this host, and bring the same load to the next one.
 		return speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"}
 	case errors.Is(result.err, luapush.ErrUnreachable):
-		return speaker.Health{Cause: speaker.ProxyDead, Reason: "nobody answers on the proxy's control socket"}
+		return speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy is not running, or does not listen on its control socket"}
 	case result.err != nil:
 		return speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy's control socket: " + result.err.Error()}
 	}
@@ -220,9 +220,9 @@ func (check *proxyCheck) evaluate(result pollResult) speaker.Health {
 	check.workersChanged = before != nil && !slices.Equal(before, check.workerPIDs)
 	switch {
 	case result.state.Revision == 0: // nginx has not received any routes yet.
-		return speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}
+		return speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has not received its routes yet"}
 	case len(result.state.Workers) == 0:
-		return speaker.Health{Cause: speaker.ProxyDead, Reason: "no worker of the proxy reports"}
+		return speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no running worker"}
 	case result.state.Listeners != nil && *result.state.Listeners == 0:
 		// nginx has no listener. If the VIP's ports accept connections anyway, another program is listening on them.
 		return speaker.Health{

@@ -72,7 +72,7 @@ func TestProxyHealth(t *testing.T) {
 		},
 		"hung": {
 			proxy: fakeProxy{delay: neverResponds}, cause: hung,
-			want:         speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
+			want:         speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy has not responded for 100ms"},
 			wantDuration: 100 * time.Millisecond,
 		},
 		"starved": {
@@ -83,7 +83,7 @@ func TestProxyHealth(t *testing.T) {
 		// The check waits for ten timeouts, but its message always names the length of one.
 		"starved too long": {
 			proxy: fakeProxy{delay: neverResponds}, cause: starved,
-			want:         speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
+			want:         speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy has not responded for 100ms"},
 			wantDuration: time.Second,
 		},
 		"full": {
@@ -92,11 +92,11 @@ func TestProxyHealth(t *testing.T) {
 		},
 		"dead": {
 			proxy: fakeProxy{err: fmt.Errorf("dial: %w", luapush.ErrUnreachable)},
-			want:  speaker.Health{Cause: speaker.ProxyDead, Reason: "nobody answers on the proxy's control socket"},
+			want:  speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy is not running, or does not listen on its control socket"},
 		},
 		"no revision": {
 			proxy: fakeProxy{state: luapush.State{Workers: []luapush.Worker{{PID: 1}}}},
-			want:  speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"},
+			want:  speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has not received its routes yet"},
 		},
 		"no listener": {
 			proxy: fakeProxy{state: luapush.State{Revision: 1, Workers: []luapush.Worker{{PID: 1}}, Listeners: new(0)}},
@@ -106,7 +106,7 @@ func TestProxyHealth(t *testing.T) {
 		},
 		"no worker": {
 			proxy: fakeProxy{state: luapush.State{Revision: 1}},
-			want:  speaker.Health{Cause: speaker.ProxyDead, Reason: "no worker of the proxy reports"},
+			want:  speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no running worker"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -156,7 +156,7 @@ func TestProxyCheckReportsOnlyChanges(t *testing.T) {
 		const (
 			healthy      = "true the proxy serves a complete revision"
 			nameConflict = "false another host has this name"
-			hangs        = "false the proxy says nothing for 100ms"
+			hangs        = "false the proxy has not responded for 100ms"
 		)
 		want := []string{healthy, nameConflict, healthy, hangs, healthy}
 		// The healthy report between the two failures is optional, because one failure directly follows the other.

@@ -111,5 +111,5 @@ func RemoveAll(c config.Config) (string, error) {
 	if err := statefile.Remove(paths.Routes); err != nil {
 		return "", fmt.Errorf("forget the routes: %w", err)
 	}
-	return fmt.Sprintf("the addresses of the VIPs and the TCP and UDP services are off\nroutes to pods removed: %d", count), nil
+	return fmt.Sprintf("the addresses of the VIPs and the TCP and UDP services are removed\nroutes to pods removed: %d", count), nil
 }

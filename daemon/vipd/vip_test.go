@@ -92,7 +92,7 @@ func healthyStatus() vipclient.Status {
 // and do not describe one plausible incident.
 func brokenStatus() vipclient.Status {
 	s := healthyStatus()
-	s.Ready, s.Health = false, "the proxy says nothing for 100ms"
+	s.Ready, s.Health = false, "the proxy has not responded for 100ms"
 	s.Draining, s.Stopping, s.HasLongLifetime = true, true, true
 	s.Stalls = 2
 	s.VIPs[0] = speaker.VIPStatus{
@@ -349,7 +349,7 @@ func TestCleanupKeepsVIPsThatNoOtherHostCanTake(t *testing.T) {
 		t.Errorf("%q, %v", text, err)
 	}
 	k.updateMarker(2 * time.Second) // the short lifetime, which removes the marker
-	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || text != "the addresses of the VIPs are off" {
+	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || text != "the addresses of the VIPs are removed" {
 		t.Errorf("%q, %v", text, err)
 	}
 }

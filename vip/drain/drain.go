@@ -470,7 +470,7 @@ func (d *Drainer) silenceARP(vips []netip.Addr) error {
 		errs = append(errs, err)
 		for _, s := range sysctls {
 			if s.Err != nil && s.AffectsARP() {
-				errs = append(errs, fmt.Errorf("flows are not kept: %s", s.Warning()))
+				errs = append(errs, fmt.Errorf("open connections are not kept: %s", s.Warning()))
 			}
 		}
 	}

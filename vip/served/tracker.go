@@ -175,7 +175,7 @@ func NewTracker(now time.Time, m Memory) *Tracker {
 	if m.State.isKnown() {
 		t.digest = m.State.Sums.digest()
 	}
-	t.updateFitness(now)
+	t.updateFaults(now)
 	return t
 }
 
@@ -311,7 +311,7 @@ func (t *Tracker) ReceiveReport(now time.Time, host string, partnerClock time.Du
 
 func (t *Tracker) evaluate(now time.Time) {
 	t.followNewUID()
-	t.updateFitness(now)
+	t.updateFaults(now)
 	for _, p := range t.partners {
 		t.compareWith(p, t.Clock(now))
 	}

@@ -211,7 +211,7 @@ func (m *machine) finishStop(now time.Time) {
 	}
 	for _, vip := range m.vipStates {
 		if vip.state == Active {
-			m.giveUp(vip, now, stateChange{to: Backup, reason: Stopped, detail: "nobody took it over in time"})
+			m.giveUp(vip, now, stateChange{to: Backup, reason: Stopped, detail: "no other host took it over in time"})
 		}
 	}
 	m.reportBGPServingHosts(now)

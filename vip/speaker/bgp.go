@@ -112,7 +112,7 @@ func (m *machine) bgpObstacle(vip *vipState) string {
 	p := vip.bgp.combinedPath
 	switch {
 	case p.Excluded:
-		return "its advertisements name other hosts"
+		return "bgp.advertisements selects only other hosts for it"
 	case p.Refusal != "":
 		return p.Refusal
 	case p.Connected:

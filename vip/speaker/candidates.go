@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"headgate/vip/election"
+	"headgate/vip/grade"
 	"headgate/vip/served"
 )
 
@@ -64,10 +65,7 @@ func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate 
 // healthier or have a newer configuration, so 0 is the best. hosts[i] describes candidates[i], and hosts[0] is this host.
 func setLevels(candidates []election.Candidate, hosts []served.Host) {
 	isUnhealthyOrDiffers := func(h served.Host) bool {
-		healthLevel, loadedConfig := h.Level, h.State
-		isHealthy := healthLevel == 0
-		hasSameConfig := loadedConfig == hosts[0].State
-		return !isHealthy || !hasSameConfig
+		return h.Level != grade.Current.Level() || h.State != hosts[0].State
 	}
 	if !slices.ContainsFunc(hosts, isUnhealthyOrDiffers) {
 		return // usually all hosts are healthy and serve the same configuration, so all levels stay 0

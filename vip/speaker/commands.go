@@ -107,7 +107,7 @@ func (m *machine) checkMoveTarget(vip *vipState, to election.Host, now time.Time
 	peerEntry := peer.lastMessage.entryFor(vip.id)
 	switch {
 	case !peer.alive:
-		return fmt.Errorf("nothing is heard of it: %s", peer.downReason)
+		return fmt.Errorf("it sends no heartbeats: %s", peer.downReason)
 	case peerEntry == nil:
 		return fmt.Errorf("it does not have this VIP in its configuration")
 	case peer.lastMessage.Draining || peer.lastMessage.Leaving:

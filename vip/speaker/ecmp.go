@@ -146,7 +146,7 @@ func (m *machine) describeECMPIntent(vip *vipState, now time.Time) string {
 	case vip.state == Active && vip.bgp.scope == announceKernelOnly:
 		return "announces only the addresses that need no proxy"
 	case vip.state == Active && !m.proxyHealthFor(vip).Ready:
-		return "announces it although its proxy is not ready, for no other host can serve it"
+		return "announces it although its proxy is not ready, because no other host can serve it"
 	case vip.state == Active:
 		return "announces it"
 	case !vip.bgp.joiningSince.IsZero():

@@ -14,7 +14,7 @@ import (
 //   - A VIP is "impeded" on a host that cannot fully serve it. The host counts as down for that VIP.
 //   - A VIP is "independent" if it needs neither the proxy nor the cluster. The grade does not affect it.
 //
-// Older releases of headgate send no level. Instead, they say "I am down" by sending the lowest priority. In a group that mixes releases,
+// Older releases of headgate send no grade. Instead, they say "I am down" by sending the lowest priority. In a group that mixes releases,
 // this host must understand that signal (memberLevel), and must send it too (lowersPriority).
 
 // These delays keep VIPs from flapping.
@@ -31,20 +31,20 @@ const (
 	forgetFaultsAfter    = 10 * time.Minute
 )
 
-// Fitness is the health of this host, apart from the state of its proxy.
-type Fitness struct {
+// GradeUpdate has this host's grade and what its proxy has loaded. Whether the proxy works is reported separately, as Health.
+type GradeUpdate struct {
 	Assessment grade.Assessment
 	// Preparing is set while, for example, the proxy opens a port. The host keeps its VIPs, but takes none from an equally healthy host.
 	Preparing    bool
 	LoadedConfig served.Summary
 }
 
-// SetFitness updates the health of this host, which was initially Config.Grade.
-func (s *Speaker) SetFitness(ctx context.Context, f Fitness) error {
+// SetGrade replaces Config.Grade.
+func (s *Speaker) SetGrade(ctx context.Context, update GradeUpdate) error {
 	return s.runInLoop(ctx, func(now time.Time) error {
-		s.machine.setGrade(now, f.Assessment)
-		s.machine.preparing = f.Preparing
-		s.machine.loadedConfig = f.LoadedConfig
+		s.machine.setGrade(now, update.Assessment)
+		s.machine.preparing = update.Preparing
+		s.machine.loadedConfig = update.LoadedConfig
 		return nil
 	})
 }

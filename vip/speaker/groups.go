@@ -111,7 +111,7 @@ func (m *machine) removeUnlistedGroups(now time.Time, groups []VIP) {
 			return false
 		}
 		if vip.state == Active {
-			m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "it has no address left"})
+			m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "all its addresses were removed"})
 		}
 		// In case the group was announced by BGP, report that no host serves it, and update the announced routes.
 		m.setServers(vip, nil)

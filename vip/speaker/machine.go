@@ -29,7 +29,7 @@ type machine struct {
 	proxyHealthKnown     bool // the proxy's health has been reported at least once
 	proxyHealth          Health
 	drainedByAdmin       bool
-	grade                grade.Assessment // the host's health level (Grade) and its reasons, apart from the proxy
+	grade                grade.Assessment // the host's grade and its reasons, apart from the proxy
 	loadedConfig         served.Summary
 	recovery             recovery
 	preparing            bool      // the proxy is still getting ready, for example by opening a port

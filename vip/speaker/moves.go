@@ -134,7 +134,7 @@ type ratedCandidates struct {
 func (m *machine) rateCandidates(vip *vipState, candidates []election.Candidate) ratedCandidates {
 	rated := ratedCandidates{bestVerdict: served.Equal}
 	competeByPriority := func(c election.Candidate) {
-		c.Level = 0 // With equal health levels, the election goes by priority.
+		c.Level = 0 // With equal levels, the election goes by priority.
 		rated.byPriority = append(rated.byPriority, c)
 	}
 	for _, c := range candidates {
@@ -163,7 +163,7 @@ func (m *machine) rateCandidates(vip *vipState, candidates []election.Candidate)
 }
 
 // mayPreempt reports whether a member that serves no worse than this host may take the VIP because of its priority. The member must not
-// have set HoldsBack, as it does while it is preparing or recovering from a fault. Its health level must be 0 (healthy), so that priorities
+// have set HoldsBack, as it does while it is preparing or recovering from a fault. Its grade must be current, so that priorities
 // never move a VIP between faulty hosts. The only exception is a pair of hosts that both run without a daemon.
 func (m *machine) mayPreempt(vip *vipState, peer *member, memberLevel int) bool {
 	if vip.impeded || peer.lastMessage.HoldsBack {
@@ -175,8 +175,8 @@ func (m *machine) mayPreempt(vip *vipState, peer *member, memberLevel int) bool 
 	return !vip.Independent && m.bothWithoutDaemon(peer)
 }
 
-// bothWithoutDaemon reports whether both hosts run only the VIP process, without the headgate daemon. Such hosts never reach the best
-// health level, so they are treated as healthy in elections.
+// bothWithoutDaemon reports whether both hosts run only the VIP process, without the headgate daemon. Such hosts are never current,
+// so they are treated as if they were.
 func (m *machine) bothWithoutDaemon(peer *member) bool {
 	return m.grade.HasOnly(grade.NoDaemon) && peer.grade.HasOnly(grade.NoDaemon)
 }

@@ -170,7 +170,7 @@ type Config struct {
 	// Withheld lists addresses of VIPs that this host neither configures nor announces, because its proxy would serve the wrong routes there.
 	// The other addresses of those VIPs stay in service.
 	Withheld []netip.Addr
-	// Grade is the health of this host until SetFitness is called. The zero value means healthy.
+	// Grade applies until SetGrade is called. The zero value means healthy.
 	Grade grade.Assessment
 	// IgnoreGrade makes this host keep its VIPs although another host would serve better.
 	IgnoreGrade bool
@@ -296,7 +296,7 @@ func (c Config) validate() error {
 	configured, separateGroups := mergeIntoVIPs(c.VIPs, c.AddressGroups)
 	c.VIPs = slices.Concat(configured, separateGroups)
 	if len(c.VIPs) > MaxVIPs {
-		return fmt.Errorf("%d VIPs are too many, at most %d are elected one by one: let addresses move together", len(c.VIPs), MaxVIPs)
+		return fmt.Errorf("there are %d VIPs, and the limit is %d: join addresses in vip.groups", len(c.VIPs), MaxVIPs)
 	}
 	// Messages identify a VIP by a hash of its name, so two hashes must not collide.
 	nameByID := map[uint32]string{}
@@ -307,14 +307,14 @@ func (c Config) validate() error {
 		}
 		nameByID[v.id()] = v.Name
 		if v.Mode.BGP() && c.Routers == nil {
-			return fmt.Errorf("VIP %q is to be announced by BGP, but there are no routers", v.Name)
+			return fmt.Errorf("VIP %q uses BGP, but no router is configured", v.Name)
 		}
 		if len(v.Addresses) == 0 {
 			return fmt.Errorf("VIP %q has no address", v.Name)
 		}
 		for _, a := range v.Addresses {
 			if other, taken := nameByAddress[a.IP]; taken {
-				return fmt.Errorf("VIP %q and VIP %q have the address %s: leave it in one", other, v.Name, a.IP)
+				return fmt.Errorf("VIP %q and VIP %q both have the address %s: remove it from one", other, v.Name, a.IP)
 			}
 			nameByAddress[a.IP] = v.Name
 		}

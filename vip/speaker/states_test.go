@@ -39,7 +39,7 @@ func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 	return e.site.now.Sub(firstMissedAt) > lag
 }
 
-func (e *edgeHost) hasFault(fact grade.Fact) bool { return e.fitness.Assessment.Has(fact) }
+func (e *edgeHost) hasFault(fact grade.Fact) bool { return e.gradeUpdate.Assessment.Has(fact) }
 
 // probesNodes reports whether the host's daemon is up, and so probes the nodes. Only then does the absence of the fault NodesUnreachable
 // prove that the host can reach the nodes.

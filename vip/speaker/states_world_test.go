@@ -90,7 +90,7 @@ type edgeHost struct {
 
 	tracker        *served.Tracker
 	lastSentReport served.Report // the last report that the tracker has sent to the other hosts
-	fitness        Fitness       // the inputs of the state machines: the host's health grade, and a summary of the served version
+	gradeUpdate    GradeUpdate   // the inputs of the state machines: the host's health grade, and a summary of the served version
 	machines       [2]*machine   // one for mainElection, and one for controlElection
 	published      [2]*message   // the last message of each machine
 }
@@ -120,7 +120,7 @@ func (s *site) addTrace(words ...any) { s.trace = append(s.trace, fmt.Sprintln(s
 func (s *site) fail(format string, args ...any) {
 	s.t.Helper()
 	for _, e := range s.edges {
-		s.addTrace(e.name, "0.4:", e.runsRelease04, "version", e.version, e.fitness.Assessment.Bits(), e.fitness.LoadedConfig)
+		s.addTrace(e.name, "0.4:", e.runsRelease04, "version", e.version, e.gradeUpdate.Assessment.Bits(), e.gradeUpdate.LoadedConfig)
 	}
 	s.t.Fatalf("HEADGATE_TEST_SEED=%d, mode %q: %s\n%s", s.seed, s.vip.Mode, fmt.Sprintf(format, args...), strings.Join(s.trace, ""))
 }
@@ -207,11 +207,11 @@ func (s *site) elect(electionID int) {
 func (e *edgeHost) updateHealth(electionID int) bool {
 	m := e.machines[electionID]
 	last := e.published[electionID]
-	newGrade := !m.grade.Equal(e.fitness.Assessment)
+	newGrade := !m.grade.Equal(e.gradeUpdate.Assessment)
 	if newGrade {
-		m.setGrade(e.site.now, e.fitness.Assessment)
+		m.setGrade(e.site.now, e.gradeUpdate.Assessment)
 	}
-	m.loadedConfig = e.fitness.LoadedConfig
+	m.loadedConfig = e.gradeUpdate.LoadedConfig
 	vip := m.vipStates[0]
 	// Hosts with an older release ignore grades, and would hand the VIP even to an unhealthy host. So an unhealthy host publishes the lowest
 	// priority instead of its own. It must publish whenever it starts or stops doing that.
@@ -426,8 +426,8 @@ func (e *edgeHost) assessHealth() {
 	if !e.hasDaemon() {
 		const daemonLostAfter = 8 * time.Second
 		if now.Sub(e.daemonStoppedAt) >= daemonLostAfter {
-			e.fitness.Assessment = e.fitness.Assessment.With(grade.DaemonLost, "")
-			e.fitness.LoadedConfig.Flags &^= served.Changing // without a daemon, the served version no longer changes
+			e.gradeUpdate.Assessment = e.gradeUpdate.Assessment.With(grade.DaemonLost, "")
+			e.gradeUpdate.LoadedConfig.Flags &^= served.Changing // without a daemon, the served version no longer changes
 		}
 		return
 	}
@@ -444,9 +444,9 @@ func (e *edgeHost) assessHealth() {
 	add(grade.FilesMissing, e.noFiles)
 	add(grade.DiskUnwritable, e.fullDisk)
 	add(grade.NodesUnreachable, e.lostNodes && e.servedState != nil)
-	e.fitness = Fitness{Assessment: assessment}
+	e.gradeUpdate = GradeUpdate{Assessment: assessment}
 	if !e.runsRelease04 {
-		e.fitness.LoadedConfig = e.tracker.Summary(now)
+		e.gradeUpdate.LoadedConfig = e.tracker.Summary(now)
 	}
 }
 

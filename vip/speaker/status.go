@@ -234,7 +234,7 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 func (m *machine) describeIntent(vip *vipState, now time.Time) string {
 	switch {
 	case vip.state == Init:
-		return "looks around"
+		return "waits to hear from the other hosts"
 	case vip.Mode == ByAll:
 		return m.describeECMPIntent(vip, now)
 	case vip.state == Active:
@@ -249,11 +249,11 @@ func (m *machine) describeOwnerIntent(vip *vipState) string {
 	hasConflict := vip.announcements.isDefending() || vip.rivals.hasSecondOwner()
 	switch {
 	case hasWithdrawnRoutes:
-		return "keeps it, but has withdrawn what needs the proxy: " + m.proxyHealth.Reason
+		return "keeps it, but has withdrawn the routes that need the proxy: " + m.proxyHealth.Reason
 	case vip.handover.successor() != "":
 		return "gives it to " + string(vip.handover.successor())
 	case !m.proxyHealthFor(vip).Ready:
-		return "keeps it although its proxy is not ready, for no other host can serve it"
+		return "keeps it although its proxy is not ready, because no other host can serve it"
 	case hasConflict:
 		return "serves it and defends it against " + macString(vip.conflicts.rivalMAC)
 	}

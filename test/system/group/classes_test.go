@@ -12,7 +12,6 @@ import (
 	"headgate/test/kit/hosts"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
-	"headgate/vip/speaker"
 )
 
 // The configuration gets a class with a new VIP, and the VIP processes restart before the daemons, as after a crash.
@@ -41,8 +40,8 @@ func TestTheVIPOfAClassNeverServesAnotherClass(t *testing.T) {
 		product.Eventually(t, func() error {
 			status, err := vipclient.FetchStatus(t.Context(), vipclient.PathsOf(config.Config{RuntimeDir: h.RuntimeDir}))
 			for _, v := range status.VIPs {
-				if v.Name == newVIP.String() && v.State == speaker.Active {
-					t.Fatalf("%s announces the address of a class that its nginx does not know", h.Name)
+				if v.Name == newVIP.String() && v.Owner != "" {
+					t.Fatalf("%s announces the address of a class that its nginx does not know", v.Owner)
 				}
 			}
 			if out := h.Output("status"); err != nil || !strings.Contains(out, "does not announce "+newVIP.String()) {

@@ -71,7 +71,7 @@ func (t *Tracker) allReadOurCluster() bool {
 	return agreeing >= otherHosts && t.firstReportWaitIsOver
 }
 
-func (t *Tracker) updateFitness(now time.Time) {
+func (t *Tracker) updateFaults(now time.Time) {
 	memory := &t.memory
 	// Right after a restart, memory.State comes from the disk and may be outdated.
 	readsUnconfirmedCluster := t.hasAppliedState() && memory.State.Cluster != memory.GroupCluster.Identity
