@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"headgate/bench/stage"
+	"headgate/config"
 	"headgate/test/kit/viplab"
 	"headgate/vip/speaker"
 )
@@ -29,10 +30,11 @@ type options struct {
 	stress            cpuStress     // the CPU load under which no VIP may move; its "hogs" are processes that use all the CPU they can
 	faultRepeats      int           // repetitions of each short fault and death, for each contender
 	faultLabs         int           // how many of those run at the same time
-	openConnections   int           // long-lived connections per IP family
-	starts            int           // repetitions of starting three hosts at once
-	takeovers         int           // repetitions of the takeover of 1,000 addresses
-	moves             int           // number of consecutive planned VIP moves
+	busy              busyOptions
+	openConnections   int // long-lived connections per IP family
+	starts            int // repetitions of starting three hosts at once
+	takeovers         int // repetitions of the takeover of 1,000 addresses
+	moves             int // number of consecutive planned VIP moves
 	keepalived        bool
 	advertInterval    time.Duration // keepalived's advert_int
 	router            string        // the BGP router's software, "frr" or "bird"; "" for no BGP
@@ -57,11 +59,15 @@ func main() {
 		repeats: 7, keepalivedRepeats: 7, longPause: 10 * time.Second, stress: cpuStress{duration: time.Minute, hogs: defaultHogs},
 		faultRepeats: 5, faultLabs: 4, openConnections: 50, starts: 7, takeovers: 7, moves: 20, keepalived: true,
 		router: string(viplab.FRR), sizes: []int{2, 4, 8, speaker.MaxHosts}, groupTime: 15 * time.Second,
+		// A service with 200 connections a second has 24,000 entries in TIME_WAIT.
+		busy: busyOptions{repeats: 1, closed: 24_000, keepFlows: time.Duration(config.Default().VIP.KeepFlows)},
 	}
 	if stage.Quick() {
 		opts.repeats = 1
 		opts.keepalivedRepeats = 1
 		opts.faultRepeats = 0 // They take minutes even once.
+		opts.busy.closed = 2000
+		opts.busy.keepFlows = 12 * time.Second // It must outlast the preempt delay, as the default does.
 		opts.starts = 1
 		opts.takeovers = 1
 		opts.longPause = 3500 * time.Millisecond
@@ -77,6 +83,9 @@ func main() {
 			flags.IntVar(&opts.keepalivedRepeats, "rivals", opts.keepalivedRepeats, "`times` for keepalived")
 			flags.IntVar(&opts.faultRepeats, "fault-repeats", opts.faultRepeats, "`times` that each of faults/… is played, for each contender")
 			flags.IntVar(&opts.faultLabs, "fault-labs", opts.faultLabs, "`number` of those that are played at once")
+			flags.IntVar(&opts.busy.repeats, "busy-repeats", opts.busy.repeats, "`times` that each of busy/… is played, for each contender")
+			flags.DurationVar(&opts.busy.keepFlows, "keep-flows", opts.busy.keepFlows, "vip.keepFlows in busy/…, which watches for a longer `time`")
+			flags.StringVar(&opts.busy.earlier, "earlier", "", "absolute `path` of an earlier release's binary, to measure in busy/… too")
 			flags.IntVar(&opts.moves, "moves", opts.moves, "`number` of moves in planned_moves, with 5,000 requests for each")
 			flags.BoolVar(&opts.keepalived, "keepalived", opts.keepalived, "measure keepalived, too")
 			flags.DurationVar(&opts.advertInterval, "advert-interval", time.Second, "keepalived's advert_int, a `time` in steps of 10ms")

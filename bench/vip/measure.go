@@ -38,6 +38,7 @@ type measurements struct {
 	headgate, keepalived *contenderResults // failovers of a VIP that is announced by ARP
 	withBGP              []*contenderResults
 	faults               []*faultResult
+	busy                 []*busyResult
 	groups               []hostGroupResult
 	limits               []limitAccuracy
 	stale                staleResults // the outage when the VIP's owner misses updates of the cluster
@@ -111,6 +112,7 @@ func (b *bench) runParts(t testing.TB) {
 		t.Fatal(err)
 	}
 	b.measureFaults(t)
+	b.measureBusySite(t)
 	if b.opts.router != "" && b.keyPattern.MatchString("bgp_groups") {
 		b.measureGroupSizes(t)
 	}

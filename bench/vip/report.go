@@ -112,6 +112,9 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 	if err := reportFaults(out, opts, measured.faults, jsonResult); err != nil {
 		return err
 	}
+	if err := reportBusySite(out, opts.busy, measured.busy, jsonResult); err != nil {
+		return err
+	}
 	if err := reportStaleness(out, measured.stale, jsonResult); err != nil {
 		return err
 	}
