@@ -756,6 +756,7 @@ export interface AdminProcess {
   version?: string;
   error?: string;
   faults?: string[];
+  keptVIPs?: string[];
 }
 
 export interface AdminProxy {
@@ -1694,6 +1695,7 @@ export interface ProcessFlow {
   role: string;
   to?: string;
   until: string;
+  whileInUse?: boolean;
 }
 
 export interface ProcessHook {
@@ -2039,6 +2041,7 @@ export interface SpeakerVIPStatus {
   released: boolean;
   becameActive: number;
   views: SpeakerView[] | null;
+  keepsConnections?: boolean;
   ownerSince?: string;
   foreign?: string;
   foreignAt?: string;
