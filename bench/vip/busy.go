@@ -244,7 +244,7 @@ func reportBusySite(out io.Writer, opts busyOptions, results []*busyResult, json
 		}
 		table.Row(r.kind.key, r.contender, r.Service.String(), r.Before.String(), r.During.String(), r.After.String(), verdict)
 	}
-	const notes = "\na busy site, each fault %d times: a TCP service with %d entries in TIME_WAIT and a new connection each %s, which lasts %s;\n" +
+	const notes = "\na busy site, each fault %d times: a TCP service with %d in TIME_WAIT and a new connection each %s, which lasts %s;\n" +
 		"a new WebSocket each %s before, during and after the fault, watched until vip.keepFlows (%s) after the failback is over;\n" +
 		"a connection is lost after a reset or %s without a response; keepalived has its defaults and plain NAT\n\n"
 	_, err := fmt.Fprintf(out, notes, opts.repeats, opts.closed, serviceInterval, serviceLifetime, webSocketInterval, opts.keepFlows, patience)

@@ -56,6 +56,22 @@ func (d *drainer) filterDraining(addresses []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addresses), isNotDraining)
 }
 
+// releaseForwardedAddresses ends the drain of the Service addresses that only the kernel forwards. The cleanup after a crash cannot tell
+// them from the others, and keeps all.
+func (d *drainer) releaseForwardedAddresses() {
+	current := d.current.Load()
+	isDrainable := map[netip.Addr]bool{}
+	for _, addresses := range current.addressesByVIP {
+		for _, a := range addresses {
+			isDrainable[a] = true
+		}
+	}
+	forwarded := slices.DeleteFunc(d.filterDraining(current.allAddresses), func(a netip.Addr) bool { return isDrainable[a] })
+	if err := d.stopDraining(forwarded); err != nil {
+		d.log.Warn("addresses of Services stay on the loopback interface for vip.keepFlows", "err", err)
+	}
+}
+
 func (d *drainer) stopDraining(addresses []netip.Addr) error {
 	if d.kernel == nil || len(addresses) == 0 {
 		return nil

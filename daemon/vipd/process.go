@@ -137,6 +137,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.openRouters()
 	p.openRehash()
 	p.openServices(ctx)
+	p.drainer.releaseForwardedAddresses()
 	// The host must accept packets for its BGP addresses before the speaker announces them. These are the configured VIPs, and the addresses
 	// of Kubernetes Services.
 	serviceVIPs := p.services.placementInSpeaker.groups

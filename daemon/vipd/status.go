@@ -67,7 +67,8 @@ func (p *Process) status() vipclient.Status {
 	s.BGP = p.routers.status(now).Sessions
 	toWallClock(&s, now)
 	var setupProblems health.List
-	setupProblems.AddEach(health.VIPSetupIncomplete, slices.Concat(p.classes.problems(), p.rehash.problems(), p.sysctlFaults, p.metrics.problems()))
+	setupProblems.AddEach(health.VIPSetupIncomplete,
+		slices.Concat(p.classes.problems(), p.rehash.problems(), p.sysctlFaults, p.metrics.problems()))
 	s.Diagnose(setupProblems...)
 	return s
 }

@@ -207,7 +207,7 @@ func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *
 			m.pin(vip)
 		}
 	case m.isOfferOverdue(vip, owner, now):
-		m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it cannot serve, and has not handed over"})
+		m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it has not handed over"})
 	case m.isDeafOwnerOverdue(vip, owner, ownerEntry, now):
 		m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it receives nothing"})
 	// Prepare for a fast failover: probeEarly starts the probe as soon as the owner's heartbeats are overdue. Skip that for a BGP VIP, which

@@ -169,13 +169,13 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	h := &testHost{name: "edge1"}
 	good := Config{Host: "edge1", Kernel: h, Wire: h, Publisher: h, Log: slog.New(slog.DiscardHandler)}
 	for want, change := range map[string]func(c *Config){
-		"a speaker needs a host, a kernel":                        func(c *Config) { c.Host = "" },
-		"65 VIPs are too many, at most 64 are elected one by one": func(c *Config) { c.VIPs = make([]VIP, 65) },
-		`VIP "a" has no address`:                                  func(c *Config) { c.VIPs = []VIP{{Name: "a"}} },
+		"a speaker needs a host, a kernel":       func(c *Config) { c.Host = "" },
+		"there are 65 VIPs, and the limit is 64": func(c *Config) { c.VIPs = make([]VIP, 65) },
+		`VIP "a" has no address`:                 func(c *Config) { c.VIPs = []VIP{{Name: "a"}} },
 		`VIP "192.0.2.1" cannot be distinguished from "192.0.2.1": give it another name`: func(c *Config) {
 			c.VIPs = []VIP{newVIP("192.0.2.1"), newVIP("192.0.2.1")}
 		},
-		`VIP "192.0.2.1" and VIP "b" have the address 192.0.2.1: leave it in one`: func(c *Config) {
+		`VIP "192.0.2.1" and VIP "b" both have the address 192.0.2.1: remove it from one`: func(c *Config) {
 			c.VIPs = []VIP{newVIP("192.0.2.1"), newVIP("192.0.2.1", func(v *VIP) { v.Name = "b" })}
 		},
 	} {

@@ -272,10 +272,10 @@ func newVIPCleanup() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cleanup",
 		Short: "Remove the VIPs from this host after its VIP process died (for ExecStopPost)",
-		Long: `cleanup removes the addresses that a crashed VIP process has left in the kernel. They would otherwise expire after two
-seconds, and open requests get that long to finish (unless vip.keepFlows is 0s). If no other host can take the
-addresses, cleanup leaves them in place, so that a restart causes no outage. It does nothing while the VIP process is
-running.
+		Long: `cleanup removes the addresses that a crashed VIP process has left in the kernel. It keeps them on the loopback
+interface for vip.keepFlows, so that open connections continue if the process restarts at once. If no other host can
+take the addresses, cleanup leaves them in place, so that a restart causes no outage. It does nothing while the VIP
+process is running.
 
 The routes to pods and the rules of TCP and UDP services stay, because traffic uses them.
 --routes removes them and all addresses at once; the package does that when it is removed.`,

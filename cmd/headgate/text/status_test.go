@@ -28,6 +28,13 @@ func TestStatusWarnsAboutAnExpiringCredential(t *testing.T) {
 	}
 }
 
+func TestStatusNamesTheVIPsWhoseConnectionsAStandbyKeeps(t *testing.T) {
+	got := printToString(t, Status, admin.Status{VIPProcess: &admin.Process{KeptVIPs: []string{"web", "mail"}}})
+	if want := "still serves connections to web, mail from an earlier failover"; !strings.Contains(got, want) {
+		t.Errorf("got:\n%s\nwant it to contain:\n%s", got, want)
+	}
+}
+
 // The message already names the annotation, so the status must not print the field path as well.
 func TestStatusNamesAnAnnotationOnce(t *testing.T) {
 	got := printToString(t, Status, admin.Status{Problems: []admin.Problem{{

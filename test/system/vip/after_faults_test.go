@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/gateway/model"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
 	"headgate/vip/grade"
@@ -87,11 +88,13 @@ func testKeepFlowsBoundsAPlannedFailback(t *testing.T, proxy *viplab.Proxy) {
 
 // systemd runs the cleanup after a crash. Another supervisor may only start the process again.
 func testKilledAndRestartedAtOnce(t *testing.T, proxy *viplab.Proxy) {
-	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"), Pool: true})
 	lab.Start(t)
+	lab.Serve(t, viplab.Service(model.TCP, pool4, 5000, 50))
 	var flows []*viplab.Flows
 	for _, cleanup := range []bool{true, false} { // Each host is killed once, so no earlier drain keeps its address.
 		owner := lab.AwaitSettled(t)
+		lab.MoveAllVIPs(t, owner)
 		flows = append(flows, lab.openFlowsAt(t, owner)...)
 		owner.KillVIP(t)
 		if cleanup {
@@ -104,6 +107,9 @@ func testKilledAndRestartedAtOnce(t *testing.T, proxy *viplab.Proxy) {
 			if alive, firstError := f.Survivors(t, time.Now()); alive < f.Count() {
 				t.Fatalf("%d of %d connections are alive; cleanup: %t: %s", alive, f.Count(), cleanup, firstError)
 			}
+		}
+		if onLoopback, _ := owner.Exec("ip", "address", "show", "dev", "lo"); strings.Contains(onLoopback, pool4.String()) {
+			t.Errorf("an address without local connections stays on the loopback:\n%s", onLoopback)
 		}
 	}
 }
