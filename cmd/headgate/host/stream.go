@@ -78,6 +78,7 @@ func runStream(cmd *cobra.Command, _ []string) error {
 		Log:     log.With("component", "relay"),
 		TLSArgs: []string{"stream", "tls"},
 		Version: cli.Version(),
+		TunesGC: true,
 		Ready:   func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // if the call fails, systemd itself reports that
 	}
 	if waitsForDaemon, _ := cmd.Flags().GetBool(waitForDaemonFlag); !waitsForDaemon {

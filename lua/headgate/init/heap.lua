@@ -16,11 +16,17 @@ local USUAL_PAUSE = 160
 local LOADING_PAUSE = 108
 -- LOADING_PAUSE applies while at least this many objects are decoded per second.
 local LOADING_THRESHOLD = 500
+-- The Lua module trims the C heap only after many requests (lua_malloc_trim), which a quiet worker or a standby never gets. Such a worker
+-- would keep the memory of its last burst of connections forever.
+local TICKS_PER_TRIM = 30
 
 --- Call this in the master process after loading. It also collects the garbage that each worker would otherwise inherit.
 function _M.new(deps)
     deps.collect("collect")
-    return setmetatable({ collect = deps.collect, count_decoded = deps.built, last_decoded_count = 0, pause = 0 }, mt)
+    return setmetatable({
+        collect = deps.collect, count_decoded = deps.built, trim = deps.trim,
+        last_decoded_count = 0, pause = 0, ticks_until_trim = TICKS_PER_TRIM,
+    }, mt)
 end
 
 --- Call this when a worker starts.
@@ -39,6 +45,11 @@ function _M:tick()
     if self.pause ~= pause then
         self.pause = pause
         self.collect("setpause", pause)
+    end
+    self.ticks_until_trim = self.ticks_until_trim - 1
+    if self.ticks_until_trim == 0 then
+        self.ticks_until_trim = TICKS_PER_TRIM
+        self.trim()
     end
 end
 

@@ -1,13 +1,15 @@
 local heap = require "headgate.init.heap"
 
 describe("heap", function()
-    local decoded_objects, gc_settings, tuner
+    local decoded_objects, gc_settings, trims, tuner
 
     before_each(function()
         decoded_objects = 0
         gc_settings = {}
+        trims = 0
         tuner = heap.new({
             built = function() return decoded_objects end,
+            trim = function() trims = trims + 1 end,
             collect = function(option, value)
                 if option == "collect" then
                     return 0
@@ -32,6 +34,13 @@ describe("heap", function()
         assert.equal(160, gc_settings.setpause)
         tuner:tick()
         assert.equal(4, gc_settings.calls) -- two calls at the start, and one for each of the two changes of the pause
+    end)
+
+    it("trims the C heap every 30 seconds, also without requests", function()
+        for _ = 1, 95 do
+            tuner:tick()
+        end
+        assert.equal(3, trims)
     end)
 
     -- This script grows a heap while making garbage. It runs in a separate process, because other specs have already filled this process's

@@ -42,7 +42,9 @@ type Config struct {
 	InheritedSockets map[int]int
 	// Ready, if not nil, is called once the initial Table is loaded.
 	Ready func()
-	Log   *slog.Logger
+	// TunesGC lets the relay change the garbage collector's settings, which apply to the whole process.
+	TunesGC bool
+	Log     *slog.Logger
 }
 
 // Capacity returns the number of connections that the open-file limit allows. Each needs two sockets, and a fifth of the limit is
@@ -149,7 +151,11 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 	defer everyMinute.Stop()
 	// lastSeenBinary starts as the running binary. If Stat fails, it is nil, and any file on disk counts as new.
 	lastSeenBinary, _ := os.Stat("/proc/self/exe")
+	var heap heapTuner
 	for {
+		if c.TunesGC {
+			heap.adapt(r.serviceCount())
+		}
 		select {
 		case <-ctx.Done():
 			return

@@ -12,6 +12,7 @@ local layout = require "headgate.ffi.layout"
 local load_number = require "headgate.init.load_number"
 local log_output = require "headgate.init.log_output"
 local logout = require "headgate.filter.authenticate.oidc.logout"
+local malloc = require "headgate.ffi.malloc"
 local orphaned_series = require "headgate.telemetry.orphaned_series"
 local overload = require "headgate.init.parts.overload"
 local quic = require "headgate.listener.quic"
@@ -43,7 +44,7 @@ local peers_dict = ngx.shared.headgate_peers
 local own_load_number = config.load
 
 local gc_tuner = heap.new({
-    collect = collectgarbage, built = function() return state:decoded() end,
+    collect = collectgarbage, built = function() return state:decoded() end, trim = malloc.trim,
 })
 
 local remove_orphaned_series = orphaned_series.new({
