@@ -95,6 +95,9 @@ func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 			w.lines(passToFakeBackend)
 		})
 		for _, p := range c.profiles {
+			if p.Calls { // no route has such a profile
+				continue
+			}
 			w.blockWithArgs("location", []value{literal("@" + p.Name())}, func() {
 				overridesRequestHeaders := p.PeerHost || p.Tuning.Headers
 				if overridesRequestHeaders {

@@ -1,42 +1,10 @@
 package nginxconf
 
 import (
-	"net/netip"
 	"slices"
 
 	"headgate/gateway/model"
 )
-
-// Listeners of Gateways share a block if they differ only in their IP address, because every block repeats all locations.
-func (c conf) writeServers(w *writer) {
-	var groups [][]model.Listener
-	groupIndex := map[model.Listener]int{}
-	for _, l := range slices.Concat(c.listeners, c.classListeners()) {
-		if l.OpenedBy == "" {
-			c.writeServer(w, l)
-			continue
-		}
-		groupKey := model.Listener{Address: netip.AddrPortFrom(netip.Addr{}, l.Address.Port()), Scheme: l.Scheme, HTTP2: l.HTTP2}
-		index, known := groupIndex[groupKey]
-		if !known {
-			index = len(groups)
-			groupIndex[groupKey] = index
-			groups = append(groups, nil)
-		}
-		groups[index] = append(groups[index], l)
-	}
-	for _, group := range groups {
-		w.block("server", func() {
-			// For the first listener, writeListenDirectives also writes the HTTP/2 and QUIC directives, which apply to the whole block.
-			for _, l := range group[1:] {
-				c.writeTCPListen(w, l)
-			}
-			c.writeListenDirectives(w, group[0])
-			w.lines(`server_name "";`)
-			c.writeServerBody(w, group[0])
-		})
-	}
-}
 
 // sharesSocket reports whether a listener of a Gateway or an Ingress class uses the socket of a wildcard listener on the same port.
 // Its listen directive must then have no socket options, because nginx would try to bind a second socket and fail.

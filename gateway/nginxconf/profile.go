@@ -164,6 +164,7 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 		writeRequestHeaders(w, c.backendRequestHeadersOf(p)) // a location that sets one header must repeat all of them
 	}
 	writeResponseBuffers(w, "proxy", p)
+	c.writeResponseEndFilter(w, p)
 	writeCacheDirectives(w, p)
 	c.writeRequestBodyLimits(w, p)
 	writeRetryConditions(w, "proxy", p)

@@ -6,11 +6,12 @@ import (
 	"headgate/gateway/model"
 )
 
-func (c conf) writeServer(w *writer, l model.Listener) {
+func (c conf) writeServer(w *writer, listeners []model.Listener) {
+	l := listeners[0]
 	w.block("server", func() {
-		c.writeListenDirectives(w, l)
+		c.writeListenDirectives(w, listeners)
 		w.lines(`server_name "";`)
-		if l.Scheme == model.HTTPS {
+		if l.Scheme == model.HTTPS && l.OpenedBy == "" {
 			// Name the hosts that must stay in this default block. Suppose that *.example.com has its own TLS settings, and so its own server block,
 			// while shop.example.com uses the defaults. Unless shop.example.com is named here, nginx picks the block of the wildcard.
 			defaultServer := serverKey{class: c.classOf(l)}
@@ -126,12 +127,16 @@ func schemeOf(s model.Scheme) literal {
 	return "http"
 }
 
-func (c conf) writeListenDirectives(w *writer, l model.Listener) {
-	c.writeTCPListen(w, l)
-	if l.HTTP2 && c.hasHTTP2Directive {
+func (c conf) writeListenDirectives(w *writer, listeners []model.Listener) {
+	for _, l := range listeners {
+		c.writeTCPListen(w, l)
+	}
+	if listeners[0].HTTP2 && c.hasHTTP2Directive {
 		w.lines("http2 on;")
 	}
-	c.writeQUICListen(w, l)
+	for _, l := range listeners {
+		c.writeQUICListen(w, l)
+	}
 }
 
 func (c conf) writeTCPListen(w *writer, l model.Listener) {

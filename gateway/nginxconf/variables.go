@@ -33,7 +33,8 @@ func (c conf) declareVariables(w *writer) {
 		`map "$hg_pool$headgate_upstream$headgate_policy$hg_id$headgate_cookie`+
 			`$host$uri$request_uri$request_method$request_length$binary_remote_addr"`,
 		`    $headgate_declared { default `+
-			`"$headgate_cookie_path$headgate_peer$headgate_peer_host$headgate_log$headgate_server_addr$content_length"; }`,
+			`"$headgate_cookie_path$headgate_peer$headgate_peer_host$headgate_log$headgate_server_addr$content_length`+
+			`$http2$sent_http_content_length$upstream_response_length$upstream_http_content_length"; }`,
 		``,
 		`# HTTP/2 in the clear is no protocol to upgrade to (RFC 9113 section 3.1): behind such a tunnel, a`,
 		`# client would choose paths and hosts of the peer that no router has seen.`,

@@ -74,7 +74,9 @@ func adaptGoldenConfig(t *testing.T, text, dir string, layout nginxconf.Layout) 
 		conf = strings.ReplaceAll(conf, "user www-data headgate;", "user www-data;")
 	}
 	if layout.HTTP2Directive { // Turn "listen 443 ssl http2;" into "listen 443 ssl;" and "http2 on;".
-		conf = regexp.MustCompile(`(?m)^( *)(listen .*) http2\b(.*)\n`).ReplaceAllString(conf, "$1$2$3\n${1}http2 on;\n")
+		conf = regexp.MustCompile(`(?m)(^ *listen .* http2\b.*\n)+`).ReplaceAllStringFunc(conf, func(listens string) string {
+			return strings.ReplaceAll(listens, " http2", "") + "http2 on;\n"
+		})
 	} else {
 		conf = strings.ReplaceAll(conf, "    http2 on;\n", "")
 	}

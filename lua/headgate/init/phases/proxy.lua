@@ -12,6 +12,7 @@ local framing = require "headgate.upstream.framing"
 local is_surely_complete = require("headgate.ffi.outcome").is_surely_complete
 local reasons = require "headgate.telemetry.reason"
 local response_buffering = require "headgate.ffi.response_buffering"
+local response_end = require "headgate.http.response_end"
 local telemetry = require "headgate.init.parts.telemetry"
 local was_connection_reused = require("headgate.ffi.peer").used_keepalive
 
@@ -95,6 +96,9 @@ function _M.log(has_filter_failure)
     end
     handover.forget()
 end
+
+--- The body_filter_by_lua handler of locations in which nothing else changes the body.
+_M.end_response = response_end.new({ ngx = ngx, variables = core.variables })
 
 -- The next handlers run the filters of a route, such as authentication or CORS. Their names call those filters "steps". Where a name
 -- begins with "filter_", that word means nginx's header filter or body filter phase.
