@@ -3,7 +3,7 @@
 ##@ Benchmarks
 .PHONY: bench-programs bench-report bench-cpu bench-failover-storm bench-tail-latency bench-scrape bench-memory bench-propagation
 .PHONY: bench-gateway bench-policies bench-webhook bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach
-.PHONY: bench-clusters bench-control-plane bench-l4 bench-soak bench-overload bench-transfers bench-websockets bench-regex bench-bouncer
+.PHONY: bench-clusters bench-control-plane bench-l4 bench-soak bench-overload bench-transfers bench-websockets bench-regex
 .PHONY: bench-dashboard
 
 # The programs that bench/report/plan.go runs. One go command builds them all, and links only those that have changed.
@@ -11,7 +11,7 @@ REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 res
 
 bench-programs: ## build everything that bench-report runs
 	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster testflannel bin/headgate-0.4 bin/headgate-0.5
+	@$(MAKE) build testcluster testflannel bin/headgate-0.7
 	$(GO_ENV) go build -ldflags '-s -w' -o build/bench-programs/ $(addprefix ./,$(wildcard $(addprefix bench/,$(REPORT_PROGRAMS))))
 	@for program in build/bench-programs/*; do cp -f "$$program" "bin/bench-$${program##*/}"; done
 
@@ -36,21 +36,18 @@ bench-tail-latency: ## measure p99.9 during scrapes and endpoint changes, beside
 	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
 	@bin/bench-cpu -scenario tail-latency
 
-bench-scrape: ## measure the CPU time of a Prometheus scrape, beside release 0.4 (root; QUICK=1: short)
+bench-scrape: ## measure the CPU time of a Prometheus scrape, beside release 0.7 (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
-	@$(MAKE) build bin/headgate-0.4
+	@$(MAKE) build bin/headgate-0.7
 	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
 	@bin/bench-cpu -scenario scrape
 
-bin/headgate-0.4:
-	@scripts/build-release.sh a82aa044fea0012c72f7a8571683eddbc4bef510 0.4.0 $@
+bin/headgate-0.7:
+	@scripts/build-release.sh 6cf5b843907178fb8a4bbed604c9ea4360f86d0e 0.7.0 $@
 
-bin/headgate-0.5:
-	@scripts/build-release.sh 6029936942010819c1b7ef4edbb68005215e297d 0.5.0 $@
-
-bench-memory: ## measure the memory for 200 routes, beside release 0.5, and HAProxy and Traefik with keepalived (root; QUICK=1: short)
+bench-memory: ## measure the memory for 200 routes, beside HAProxy and Traefik with keepalived (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
-	@$(MAKE) build bin/headgate-0.5
+	@$(MAKE) build
 	$(GO_ENV) go build -o bin/bench-idle ./bench/idle
 	@bin/bench-idle -memory
 
@@ -65,7 +62,7 @@ bench-gateway: ## measure changes among 5,000 HTTPRoutes, and a request beside o
 	@$(MAKE) build testcluster
 	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
 	$(GO_ENV) go build -o bin/bench-propagation ./bench/propagation
-	@bin/bench-cpu -gateway -pairs $(if $(filter-out 0,$(QUICK)),2,7) >bin/bench-gateway-cpu.txt
+	@bin/bench-cpu -gateway -pairs 2 >bin/bench-gateway-cpu.txt
 	@bin/bench-propagation -cpu bin/bench-gateway-cpu.txt -gateway "$$(go -C test/programs/testconformance list -m -f '{{.Dir}}' sigs.k8s.io/gateway-api)/config/crd/standard"
 
 bench-policies: ## measure changes among 1,000 policies with 100,000 API keys (root; QUICK=1: short)
@@ -169,12 +166,6 @@ bench-regex: ## measure how long bad regular expressions hold a worker (root; QU
 	@$(MAKE) build
 	$(GO_ENV) go build -o bin/bench-regex ./bench/regex
 	@bin/bench-regex
-
-bench-bouncer: ## measure what the CrowdSec example plugin costs with 100,000 bans (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-bouncer ./bench/bouncer
-	@bin/bench-bouncer
 
 bench-dashboard: deps ## measure the first paint at 50,000 routes, and the cost of an open dashboard (root; QUICK=1: short)
 	@$(MAKE) build

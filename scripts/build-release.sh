@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the headgate binary of an earlier commit from this repository's history, so that a benchmark can compare with it.
-# It does nothing if the output file exists. Example: scripts/build-release.sh a82aa044fea0 0.4.0 bin/headgate-0.4
+# It does nothing if the output file exists. Example: scripts/build-release.sh 6cf5b8439 0.7.0 bin/headgate-0.7
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

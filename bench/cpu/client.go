@@ -75,6 +75,9 @@ func (c client) send(ctx context.Context, r request, serial int64, body io.Write
 		name, value, _ := strings.Cut(fillInSerial(line, serial), ": ")
 		req.Header.Set(name, value)
 	}
+	if sessions, cookies := c.site.sessionCookies, req.Header.Get("Cookie"); len(sessions) > 0 && cookies != "" {
+		req.Header.Set("Cookie", cookies+"; "+sessions[serial%int64(len(sessions))])
+	}
 	res, err := c.transport.RoundTrip(req)
 	if err != nil {
 		return nil, fmt.Errorf("ask for %s: %w", r.path, err)

@@ -49,14 +49,14 @@ func main() {
 	if os.Getenv(watchedCoreVariable) != "" {
 		os.Exit(watchCore()) //nolint:forbidigo // main exits
 	}
-	opts := options{quick: stage.Quick(), connections: 64, starts: 1, pairs: 5, seconds: 1, latencyDuration: 20 * time.Second}
+	opts := options{quick: stage.Quick(), connections: 64, starts: 3, pairs: 3, seconds: 1, latencyDuration: 20 * time.Second}
 	if opts.quick {
-		opts.pairs, opts.latencyDuration = 1, 2*time.Second
+		opts.starts, opts.pairs, opts.latencyDuration = 1, 1, 2*time.Second
 	}
 	nginx := stage.Binary{
 		Flag: "nginx", Default: "/usr/sbin/nginx", Usage: "the `binary` of nginx or OpenResty, for both sides", Path: &opts.nginx,
 	}
-	release := stage.Binary{Flag: "release", Default: "bin/headgate-0.4", Usage: "the `binary` of release 0.4", Path: &opts.release}
+	release := stage.Binary{Flag: "release", Default: "bin/headgate-0.7", Usage: "the `binary` of release 0.7", Path: &opts.release}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-cpu", CorePolicy: stage.ReserveLastCore, Binaries: []stage.Binary{stage.Headgate(&opts.binary), nginx, release},
 		Flags: func(flags *flag.FlagSet) {
@@ -69,7 +69,7 @@ func main() {
 			flags.StringVar(&opts.profileDir, "keep", "", "keep the profiles of callgrind in this `folder`")
 			flags.IntVar(&opts.pairs, "pairs", opts.pairs, "pairs of each row after each start")
 			flags.IntVar(&opts.seconds, "seconds", opts.seconds, "length of a pair")
-			flags.IntVar(&opts.starts, "starts", opts.starts, "how often the proxies of a row are started anew: many for differences below 3 %")
+			flags.IntVar(&opts.starts, "starts", opts.starts, "how often the proxies of a row are started anew: a single start can be off by 4 %")
 			flags.IntVar(&opts.connections, "connections", opts.connections, "connections of one side")
 			flags.DurationVar(&opts.latencyDuration, "latency", opts.latencyDuration,
 				"how long latency is measured after the row metrics_1; 0 leaves it out")

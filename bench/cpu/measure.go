@@ -36,8 +36,7 @@ func measure(ctx context.Context, opts options) ([]rowResult, error) {
 	results := make([]rowResult, len(chosen))
 	for i, r := range chosen {
 		results[i].row = r
-		startCount := opts.starts * max(1, r.startsFactor)
-		for range startCount {
+		for range opts.starts {
 			s, err := stage.New()
 			if err != nil {
 				return nil, err

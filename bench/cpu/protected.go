@@ -1,10 +1,6 @@
 package main
 
-import (
-	"context"
-	"slices"
-	"strings"
-)
+import "context"
 
 // protectedRow returns the comparison for a typical internal application: a web site with a login, a rate limit and two extra response
 // headers. Plain nginx and HAProxy have no such login, so the baseline is headgate with the same site and no protection.
@@ -14,9 +10,8 @@ func protectedRow(id *tlsIdentity) row {
 	protection.annotations = stringMap{"limit-rps": "1000000", "custom-headers": "headers"}
 
 	loggedIn := webSite(id)
-	cookie := sessionCookie("https") // With this cookie, every request belongs to a user who has already logged in.
-	for i, r := range loggedIn.requests {
-		loggedIn.requests[i].headers = withCookie(r.headers, cookie)
+	for user := range visitorCount {
+		loggedIn.sessionCookies = append(loggedIn.sessionCookies, sessionCookie("https", user))
 	}
 	return row{
 		key: "site_protected", title: "a web site with login, rate limit and headers / without", site: loggedIn,
@@ -30,14 +25,4 @@ func protectedRow(id *tlsIdentity) row {
 		// login removes the session cookie from the request.
 		ignoredHeaders: []string{"cookie", "x-frame-options", "referrer-policy"},
 	}
-}
-
-func withCookie(headers []string, cookie string) []string {
-	headers = slices.Clone(headers)
-	for i, line := range headers {
-		if strings.HasPrefix(line, "Cookie: ") {
-			headers[i] += "; " + cookie
-		}
-	}
-	return headers
 }

@@ -18,8 +18,6 @@ type row struct {
 	// referenceRow is the key of another row. If it is set, budget is added to that row's median.
 	referenceRow string
 	unit         unit
-	// startsFactor multiplies the number of proxy starts from the flag -starts. 0 counts as 1.
-	startsFactor int
 	// quick includes the row in short runs (QUICK=1).
 	quick bool
 	// requiredProgram must be on the PATH for the row to run; "" if it needs none.
@@ -110,7 +108,7 @@ func defaultRows(identity *tlsIdentity) []row {
 	return slices.Concat(rows, largeResponseRows(), longStringRows(), directiveRows(), policyRows(), []row{
 		{
 			key: "unused_feature", title: "more instructions when other hosts have features", site: oneHost,
-			base: startHeadgate, candidate: startWithUnusedFeatures, load: keepAlive, unit: extraInstructions, startsFactor: 3,
+			base: startHeadgate, candidate: startWithUnusedFeatures, load: keepAlive, unit: extraInstructions,
 		},
 		{
 			key: "haproxy_1", title: "HAProxy, 1 host", site: oneHost, base: startStaticNginx, candidate: startHAProxy, load: keepAlive, quick: true,

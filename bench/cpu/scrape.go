@@ -17,20 +17,20 @@ import (
 
 const scrapedHosts = 3000
 
-// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape in this build ("ours") and in release 0.4
-// ("theirs"), and checks that both report the same series. opts.release is the binary of 0.4.
+// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape in this build ("ours") and in release 0.7
+// ("theirs"), and checks that both report the same series. opts.release is the binary of 0.7.
 func scrapeCost(ctx context.Context, opts options, results *scenarioResults) error {
-	results.budgets = map[string]float64{"cpu_release": 0.25, "ingress_nginx_cpu_release": 0.25}
+	results.budgets = map[string]float64{"cpu_previous": 1, "ingress_nginx_cpu_previous": 1}
 	results.notes = []string{
 		fmt.Sprintf("%d hosts and %d Services that have had requests; CPU time of daemon and nginx, with gzip", scrapedHosts, scrapedHosts/2),
 		"the peer is " + stage.Versions(ctx, []string{opts.release, "version"}),
 	}
 	return errors.Join(
 		compareScrapes(ctx, opts, edge.Config{}, func(ours, theirs time.Duration) {
-			results.addComparison("cpu", "CPU time of a scrape", "release", ours, theirs)
+			results.addComparison("cpu", "CPU time of a scrape", "previous", ours, theirs)
 		}),
 		compareScrapes(ctx, opts, edge.Config{IngressNginxMetrics: true}, func(ours, theirs time.Duration) {
-			results.addComparison("ingress_nginx_cpu", "with metrics.ingressNginx", "release", ours, theirs)
+			results.addComparison("ingress_nginx_cpu", "with metrics.ingressNginx", "previous", ours, theirs)
 		}),
 	)
 }

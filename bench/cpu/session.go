@@ -12,11 +12,12 @@ func benchLogin() session.Login {
 	return session.Login{Policy: "default/" + policyName, Issuer: "http://id.default.svc", ClientID: "edge", ClientSecret: apiKey(0)}
 }
 
-func sessionCookie(scheme string) string {
+func sessionCookie(scheme string, user int) string {
 	login := benchLogin()
 	longPictureURL := fmt.Sprintf("https://id.example.test/%0300d", 0) // 300 zeros, to make the cookie larger
 	claims := map[string]any{
-		"iss": login.Issuer, "sub": "5f0c1d8e-7b1a-4c57-9d53-2f6f0e0c9a11", "email": "user@example.test", "email_verified": true,
+		"iss": login.Issuer, "sub": fmt.Sprintf("5f0c1d8e-7b1a-4c57-9d53-%012d", user),
+		"email": "user@example.test", "email_verified": true,
 		"groups": []string{"staff", "engineering", "on-call"}, "picture": longPictureURL,
 	}
 	return login.Cookie(scheme, site{}.hostname(0), claims)
@@ -33,6 +34,6 @@ func sessionFeature() feature {
 			opaqueSecret("sso", stringMap{"clientID": login.ClientID, "clientSecret": login.ClientSecret}),
 			{"apiVersion": "v1", "kind": "Service", "metadata": objectMeta("id"), "spec": object{"ports": []object{{"port": 80}}}},
 		},
-		headers: []string{"Cookie: theme=dark; " + sessionCookie("http")}, providerDown: true,
+		headers: []string{"Cookie: theme=dark; " + sessionCookie("http", 0)}, providerDown: true,
 	}
 }

@@ -24,6 +24,8 @@ type site struct {
 	// unusedFeatures adds one host per feature. These hosts get no requests.
 	unusedFeatures []feature
 	accessLog      bool
+	// sessionCookies has one login for each visitor. A request's serial number selects the one that is added to its Cookie header.
+	sessionCookies []string
 	// workers is the number of nginx workers of each proxy. 0 means one.
 	workers int
 	// gatewayPort, if set, configures the routes as HTTPRoutes of a Gateway on this port, instead of as Ingresses.

@@ -33,6 +33,8 @@ type tailLab struct {
 	watchers                   stallWatchers
 	rate, changes              int
 	kept, discarded            int
+	// afterRest holds the latencies of the current sample's first requests to each endpoint, after a proxy has waited for its turn.
+	afterRest map[*scheduledClient][]time.Duration
 }
 
 // tailLatency implements `make bench-tail-latency`. Only headgate is scraped and gets changes of endpoints.
@@ -41,6 +43,7 @@ func tailLatency(ctx context.Context, opts options, results *scenarioResults) er
 	results.notes = []string{
 		"200 hosts, responses of 1 KiB, one worker; the peer is a static HAProxy, and the control a copy of it",
 		fmt.Sprintf("the proxies take rounds of %s on one core, at 1/%d of the capacity of the whole lab", tailRoundTime, capacityDivisor),
+		"each round begins with requests that do not count, because a proxy may have closed its connections to the pods while it waited",
 		fmt.Sprintf("a round is discarded and repeated if a real-time process on any core wakes up %s late", shortestStall),
 		fmt.Sprintf("a sample has %d rounds of each proxy, and one scrape; latency counts from when a request was due", roundsPerSample),
 	}
@@ -96,6 +99,7 @@ func (lab *tailLab) takeSample(ctx context.Context, results *scenarioResults) er
 	gateway := lab.headgate.target.proxy.gateway
 	before, beforeErr := gateway.Status(ctx)
 	latencies, attempts := map[*scheduledClient][]time.Duration{}, map[*scheduledClient]int{}
+	lab.afterRest = map[*scheduledClient][]time.Duration{}
 	for round := range roundsPerSample {
 		for _, c := range lab.clients() {
 			discardedBefore := lab.discarded
@@ -117,6 +121,8 @@ func (lab *tailLab) takeSample(ctx context.Context, results *scenarioResults) er
 	results.addComparison("p50", "median", "haproxy", figure.Percentile(ours, 0.5), figure.Percentile(theirs, 0.5))
 	results.addComparison("p99", "p99", "haproxy", figure.Percentile(ours, 0.99), figure.Percentile(theirs, 0.99))
 	results.addComparison("p999", "p99.9", "haproxy", figure.Percentile(ours, 0.999), figure.Percentile(theirs, 0.999))
+	results.addComparison("cold_p50", "median of the first request to a pod after a rest", "haproxy",
+		figure.Percentile(lab.afterRest[lab.headgate], 0.5), figure.Percentile(lab.afterRest[lab.haproxy], 0.5))
 	results.add("p999_control", "  the control / the peer",
 		float64(figure.Percentile(latencies[lab.control], 0.999))/float64(figure.Percentile(theirs, 0.999)))
 	return errors.Join(beforeErr, afterErr)
@@ -126,15 +132,24 @@ func (lab *tailLab) roundWithoutStall(ctx context.Context, c *scheduledClient, r
 	if err := lab.giveCoreTo(ctx, c); err != nil {
 		return nil, err
 	}
-	for range maxDiscardedInARow {
+	interval := time.Second / time.Duration(lab.rate)
+	endpoints := c.target.site.upstreamCount * c.target.site.endpointCount
+	for attempt := range maxDiscardedInARow {
 		runtime.GC()
+		// The requests visit the endpoints in turn. The second pass reaches those that a change of endpoints has made the first one skip.
+		warmUp, err := c.send(ctx, 2*endpoints, interval)
+		if err != nil {
+			return nil, err
+		}
+		if attempt == 0 {
+			lab.afterRest[c] = append(lab.afterRest[c], warmUp[:endpoints]...)
+		}
 		stallsBefore := lab.watchers.latest()
 		var disturbances errgroup.Group
 		disturbances.Go(func() error { return lab.changeEndpoints(ctx, c.target) })
 		if c == lab.headgate && round == 0 {
 			disturbances.Go(func() error { return c.target.proxy.gateway.Scraper.Discard(ctx) })
 		}
-		interval := time.Second / time.Duration(lab.rate)
 		latencies, err := c.send(ctx, int(tailRoundTime/interval), interval)
 		if err := errors.Join(err, disturbances.Wait()); err != nil {
 			return nil, err

@@ -167,12 +167,17 @@ func (h *host) awaitVIPs(t testing.TB, count int) {
 // pidsByUnit returns the process IDs of each unit, in the order of unitNames.
 func (h *host) pidsByUnit(t testing.TB) [][]int {
 	t.Helper()
-	nginxWorkers, err := netns.Children(h.nginxMasterPID)
-	product.Must(t, err)
 	if !h.stream.Running() {
 		t.Fatalf("the stream process of %s has ended:\n%s", h.Name, h.stream.Tail())
 	}
-	return [][]int{{h.vip.PID()}, append(nginxWorkers, h.nginxMasterPID), {h.daemon.PID()}, {h.stream.PID()}}
+	return [][]int{{h.vip.PID()}, append(h.workerPIDs(t), h.nginxMasterPID), {h.daemon.PID()}, {h.stream.PID()}}
+}
+
+func (h *host) workerPIDs(t testing.TB) []int {
+	t.Helper()
+	pids, err := netns.Children(h.nginxMasterPID)
+	product.Must(t, err)
+	return pids
 }
 
 func unitNames() []string { return []string{"vip", "proxy", "daemon", "stream"} }

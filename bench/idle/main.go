@@ -17,7 +17,7 @@ import (
 
 type options struct {
 	headgate    string
-	release     string        // path of the binary whose memory is the baseline
+	afterBurst  time.Duration // how long after a burst the memory is read; 0 means no burst
 	later       time.Duration // when the memory is read again; 0 means never
 	settle      time.Duration // time to wait before the first measurement
 	window      time.Duration // duration of one measurement
@@ -26,18 +26,18 @@ type options struct {
 }
 
 func main() {
-	opts := options{settle: 30 * time.Second, window: 15 * time.Second, windowCount: 5, later: 5 * time.Minute}
+	opts := options{settle: 30 * time.Second, window: 15 * time.Second, windowCount: 5, later: 5 * time.Minute, afterBurst: time.Minute}
 	if stage.Quick() {
 		opts.settle, opts.window, opts.windowCount = 4*time.Second, 4*time.Second, 3
-		opts.later = 0
+		opts.later, opts.afterBurst = 0, 0
 	}
-	release := stage.Binary{Flag: "release", Default: "bin/headgate-0.5", Usage: "the `binary` of release 0.5", Path: &opts.release}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-idle", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate), release},
+		Name: "bench-idle", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Flags: func(flags *flag.FlagSet) {
 			flags.DurationVar(&opts.window, "window", opts.window, "`time` of one measurement")
 			flags.BoolVar(&opts.memory, "memory", false, "measure the memory for a usual site instead")
 			flags.DurationVar(&opts.later, "later", opts.later, "`time` after which the memory is read again")
+			flags.DurationVar(&opts.afterBurst, "after-burst", opts.afterBurst, "`time` between a burst of connections and the next reading")
 			flags.IntVar(&opts.windowCount, "windows", opts.windowCount, "`number` of measurements")
 		},
 		Run: func(ctx context.Context, s *stage.Stage, out io.Writer) error {

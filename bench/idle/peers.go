@@ -3,13 +3,12 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"headgate/bench/load"
-	"headgate/bench/stage"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"
@@ -47,8 +46,8 @@ metrics: {prometheus: {entryPoint: metrics}}
 providers: {file: {filename: %q}}
 `
 
-// measurePeer serves the same site with another proxy and keepalived. Neither watches a cluster, which favors them.
-func (r *memoryRun) measurePeer(t testing.TB, name string, configure func(t testing.TB, dir string) (command []string)) {
+// startPeer serves the same site with another proxy and keepalived. Neither watches a cluster, which favors them.
+func (r *memoryRun) startPeer(t testing.TB, name string, configure func(t testing.TB, dir string) (command []string)) contender {
 	machine := newMachineWithPod(t)
 	dir := machine.Dir()
 	product.Must(t, os.Mkdir(dir+"/certificates", 0o700))
@@ -59,20 +58,22 @@ func (r *memoryRun) measurePeer(t testing.TB, name string, configure func(t test
 	keepalived := machine.Run(t, "keepalived", "keepalived", "--dont-fork", "--vrrp", "--log-console", "-f", dir+"/keepalived.conf",
 		"-p", dir+"/keepalived.pid", "-r", dir+"/vrrp.pid")
 	proxy := machine.Run(t, name, configure(t, dir)...)
-	if err := product.Poll(viplab.WaitTimeout, func() error { return browse(t, machine, "h0.test") }); err != nil {
+	probe := newBrowser(machine)
+	defer probe.CloseIdleConnections()
+	if err := product.Poll(viplab.WaitTimeout, func() error { return browse(t, probe, "h0.test", 1) }); err != nil {
 		t.Fatalf("%s: %v\n%s", name, err, proxy.Tail())
 	}
-	visitSite(t, machine)
-	scraper := load.Scraper{Address: peerMetrics, Dial: machine.Namespace.Dial}
-	for range 5 {
-		product.Must(t, stage.Wait(t.Context(), time.Second))
-		product.Must(t, scraper.Discard(t.Context()))
+	return contender{
+		title: name + " with keepalived", keyFormat: strings.ToLower(name) + "_%s_mib", machine: machine,
+		scraper: &load.Scraper{Address: peerMetrics, Dial: machine.Namespace.Dial},
+		pidsByUnit: func(t testing.TB) [][]int {
+			vrrp, err := netns.Children(keepalived.PID())
+			if err != nil || len(vrrp) == 0 {
+				t.Fatalf("keepalived has no VRRP process: %v\n%s", err, keepalived.Tail())
+			}
+			return [][]int{append(vrrp, keepalived.PID()), {proxy.PID()}}
+		},
 	}
-	vrrp, err := netns.Children(keepalived.PID())
-	if err != nil || len(vrrp) == 0 {
-		t.Fatalf("keepalived has no VRRP process: %v\n%s", err, keepalived.Tail())
-	}
-	r.record(t, name+" with keepalived", strings.ToLower(name)+"_%s_mib", [][]int{append(vrrp, keepalived.PID()), {proxy.PID()}})
 }
 
 func certificateFile(dir string, hostname int) string {
@@ -104,5 +105,7 @@ func configureTraefik(t testing.TB, dir string) []string {
 	product.Replace(t, dir+"/routes.yaml",
 		fmt.Sprintf("http:\n  routers:\n%s  services:\n%stls:\n  certificates:\n%s", &routers, &services, &certificates))
 	product.Replace(t, dir+"/traefik.yaml", fmt.Sprintf(traefikConfig, dir+"/routes.yaml"))
-	return []string{"env", "GOMAXPROCS=4", "traefik", "--configFile=" + dir + "/traefik.yaml"}
+	traefik, err := exec.LookPath("traefik")
+	product.Must(t, err)
+	return []string{"env", "GOMAXPROCS=4", privateCopy(t, traefik), "--configFile=" + dir + "/traefik.yaml"}
 }

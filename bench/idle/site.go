@@ -53,6 +53,27 @@ spec:
 // pathManifest is a format string for one path of that Ingress. Its arguments are the path's number and the name of the Service.
 const pathManifest = "      - {path: /p%d, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}\n"
 
+// gatewayManifests adds a Gateway that shares port 80 with the Ingresses, and opens a port of its own.
+const gatewayManifests = `apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: headgate}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge}
+spec:
+  gatewayClassName: headgate
+  listeners:
+  - {name: shared, port: 80, protocol: HTTP, hostname: shop.test}
+  - {name: own, port: 8080, protocol: HTTP, hostname: shop.test}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: shop}
+spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}
+`
+
 func newMachineWithPod(t testing.TB) *viplab.Host {
 	lab := viplab.New(t, viplab.Config{Hosts: []string{"a"}})
 	servePod(t, lab.Join(t, podNumber))
@@ -85,17 +106,18 @@ func siteManifests(chains []rsachain.Chain) string {
 	return text.String()
 }
 
-// browse sends the requests of one client, and keeps its connection open until the measurement ends.
-func browse(t testing.TB, h *viplab.Host, hostname string) error {
-	client := &http.Client{Timeout: time.Minute, Transport: &http.Transport{
+func newBrowser(machine *viplab.Host) *http.Client {
+	return &http.Client{Timeout: time.Minute, Transport: &http.Transport{
 		ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return h.Namespace.Dial(ctx, network, "127.0.0.1:443")
+			return machine.Namespace.Dial(ctx, network, "127.0.0.1:443")
 		},
 	}}
-	t.Cleanup(client.CloseIdleConnections)
-	for i := range requestsPerClient {
-		response := load.Get(t.Context(), client, fmt.Sprintf("https://%s/p%d", hostname, i%pathsPerHostname))
+}
+
+func browse(t testing.TB, browser *http.Client, hostname string, requests int) error {
+	for i := range requests {
+		response := load.Get(t.Context(), browser, fmt.Sprintf("https://%s/p%d", hostname, i%pathsPerHostname))
 		if response.Err != nil || response.Status != http.StatusOK {
 			return errors.New(response.String())
 		}
@@ -103,11 +125,22 @@ func browse(t testing.TB, h *viplab.Host, hostname string) error {
 	return nil
 }
 
-func visitSite(t testing.TB, machine *viplab.Host) {
-	clients, ctx := errgroup.WithContext(t.Context())
-	clients.SetLimit(8) // The backend runs in this process too, and needs CPU time.
-	for i := 0; i < siteClients && ctx.Err() == nil; i++ {
-		clients.Go(func() error { return browse(t, machine, fmt.Sprintf("h%d.test", i%siteHostnames)) })
+// visitSite keeps the connection of each client open until closeConnections is called, or the measurement ends.
+func visitSite(t testing.TB, machine *viplab.Host, clients, requestsEach int) (closeConnections func()) {
+	var browsers []*http.Client
+	closeConnections = func() {
+		for _, browser := range browsers {
+			browser.CloseIdleConnections()
+		}
 	}
-	product.Must(t, clients.Wait())
+	t.Cleanup(closeConnections)
+	visits, ctx := errgroup.WithContext(t.Context())
+	visits.SetLimit(8) // The backend runs in this process too, and needs CPU time.
+	for i := 0; i < clients && ctx.Err() == nil; i++ {
+		browser := newBrowser(machine)
+		browsers = append(browsers, browser)
+		visits.Go(func() error { return browse(t, browser, fmt.Sprintf("h%d.test", i%siteHostnames), requestsEach) })
+	}
+	product.Must(t, visits.Wait())
+	return closeConnections
 }

@@ -1,6 +1,6 @@
 // Command reach implements `make bench-reach`. It measures how fast a gateway host with default settings reacts when a Kubernetes node
 // dies or blocks the pod network, and how that affects clients. It uses the simulated cluster of test/kit/cnilab.
-// It also times the computation of IP routes for 1,000 nodes. See docs/development/benchmarks.md.
+// See docs/development/benchmarks.md.
 package main
 
 import (
@@ -10,7 +10,6 @@ import (
 	"os"
 
 	"headgate/bench/figure"
-	"headgate/bench/planning"
 	"headgate/bench/stage"
 )
 
@@ -45,7 +44,7 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	}
 	var table figure.Table
 	table.Row("event", "seconds min", "median", "max", "requests", "failed", "slowest ms", "first failure")
-	result := map[string]any{"planning": results.planning}
+	result := map[string]any{}
 	for _, e := range results.events {
 		const decimals = 1
 		const maxQuantile = 1.0
@@ -55,13 +54,8 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 			fmt.Sprint(e.traffic.Requests), fmt.Sprint(e.traffic.Failed), fmt.Sprintf("%.0f", slowest), e.traffic.FirstFailure)
 		result[e.key] = map[string]any{"seconds": reaction, "failed": e.traffic.Failed, "slowestMs": slowest}
 	}
+	table.Row()
 	if err := table.Write(out); err != nil {
-		return err
-	}
-	if _, err := fmt.Fprintf(out, "\nplanning %d nodes and %d endpoints, median ms: from scratch %.1f, one endpoint %.2f, one node %.2f; "+
-		"%d routes, %d needless changes\n\n",
-		planning.Nodes, planning.Endpoints, results.planning.FullMs.Median, results.planning.EndpointMs.Median, results.planning.NodeMs.Median,
-		results.planning.Routes, results.planning.Churn); err != nil {
 		return err
 	}
 	return figure.Result(out, result)

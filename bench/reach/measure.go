@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"headgate/bench/load"
-	"headgate/bench/planning"
 	"headgate/bench/stage"
 	"headgate/test/kit/cnilab"
 )
@@ -18,8 +17,7 @@ const (
 )
 
 type measurements struct {
-	events   []*event
-	planning planning.Results // how long the daemon takes to compute how it reaches the pods
+	events []*event
 }
 
 type event struct {
@@ -46,7 +44,7 @@ func events(lab *cnilab.Lab, edge *cnilab.Edge) []*event {
 // measure times how quickly a gateway host (the edge) adapts to each event, while clients send requests through it. The lab is a cluster of
 // the three nodes n1 to n3, with one pod each. The pods are behind a NodePort Service and an Ingress host, both named "web".
 func measure(ctx context.Context, _ *stage.Stage, opts options) (*measurements, error) {
-	results := &measurements{planning: planning.Measure(opts.repeats)}
+	results := &measurements{}
 	return results, stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		lab := cnilab.New(t, cnilab.Config{Headgate: opts.headgate, CNI: cnilab.FlannelVXLAN, Clients: clients, Rate: rate})
 		const noExtraSettings = ""

@@ -12,19 +12,19 @@ type benchmark struct {
 // The whole run should take at most half an hour on two cores, so most benchmarks use fewer repetitions than their own make targets.
 // templates/page.tmpl mentions these numbers, so update it when you change them.
 func plan() []benchmark {
-	// bench-cpu compares two proxy setups in pairs of runs, and "-latency 0" skips its latency measurement. -only lists the comparisons
-	// to run. A name that ends in "?" is skipped if it cannot run here, for example because Caddy is not installed.
-	const cpu = "bin/bench-cpu -pairs 3 -latency 0 "
+	// bench-cpu starts two proxy setups three times, and compares them in pairs of runs. "-latency 0" skips its latency measurement.
+	// -only lists the comparisons to run. A name that ends in "?" is skipped if it cannot run here, for example without Caddy.
+	const cpu = "bin/bench-cpu -pairs 1 -latency 0 "
 	// bench-vip measures failovers, and the empty -router leaves out BGP. -repeats says how many times each event, such as a lost link, is
 	// measured for headgate. -rivals says the same for keepalived.
 	const vip = "bin/bench-vip -router= "
 	return []benchmark{
-		{"site", cpu + "-only 'site_haproxy,site_haproxy3,site_nginx,site_traefik?,site_caddy?,site_mixed,site_protected'"},
+		{"site", cpu + "-pairs 2 -only 'site_haproxy,site_haproxy3,site_nginx,site_traefik?,site_caddy?,site_mixed,site_protected'"},
 		{"vip", vip + "-keepalived=false -repeats 3 -events 'planned_stop|link_down|silent_cut|proxy_dead|proxy_hung'"},
 		{"keepalived", vip + "-repeats 0 -rivals 1 -events 'planned_stop|link_down|proxy_dead'"},
 		{"owner", vip + "-fault-repeats 3 -fault-labs 2 -events '^faults/.*/(power_loss|owner_paused_2500ms)$'"},
 		{"storm", "bin/bench-cpu -scenario failover-storm -pairs 2"},
-		{"tail", "bin/bench-cpu -scenario tail-latency"},
+		{"tail", "bin/bench-cpu -scenario tail-latency -pairs 5"},
 		{"scrape", "bin/bench-cpu -scenario scrape -pairs 3"},
 		{"memory", "bin/bench-idle -memory"},
 		{"propagation", "bin/bench-propagation -events 100"},

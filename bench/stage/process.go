@@ -84,6 +84,25 @@ func ProportionalMemory(pids ...int) (int64, error) {
 	return sum, nil
 }
 
+// OwnMemory is like ProportionalMemory, but leaves out mapped files, whose pages the kernel can take back.
+func OwnMemory(pids ...int) (int64, error) {
+	var sum int64
+	for _, pid := range pids {
+		rollup, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
+		if err != nil {
+			return 0, fmt.Errorf("read the memory of process %d: %w", pid, err)
+		}
+		for line := range strings.Lines(string(rollup)) {
+			var name string
+			var kib int64
+			if _, err := fmt.Sscan(line, &name, &kib); err == nil && (name == "Pss_Anon:" || name == "Pss_Shmem:") {
+				sum += kib * 1024
+			}
+		}
+	}
+	return sum, nil
+}
+
 // AnonymousMemory is the resident memory of a process without its mapped files, such as its binary, in bytes.
 func AnonymousMemory(pid int) (int64, error) {
 	memory, err := process.ByPID(pid).Memory()

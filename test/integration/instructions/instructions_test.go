@@ -88,7 +88,7 @@ type counts struct{ Base, Candidate, Ratio float64 }
 func countInstructions(t *testing.T, bench string) counts {
 	t.Helper()
 	const row = "instructions_1" // the benchmark's case that counts instructions with one configured host
-	out := run(t, bench, "-only", row, "-headgate", headgate, "-nginx", product.Proxy())
+	out := run(t, bench, "-only", row, "-starts", "1", "-headgate", headgate, "-nginx", product.Proxy())
 	_, resultJSON, _ := bytes.Cut(out, []byte("RESULT "))
 	var result struct{ Instructions map[string]counts }
 	if err := json.Unmarshal(resultJSON, &result); err != nil || result.Instructions[row].Ratio == 0 {
