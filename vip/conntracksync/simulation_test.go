@@ -25,7 +25,7 @@ const (
 
 // The simulation checks the promises of docs/design/copies.md under cuts, pauses, restarts and moves:
 //
-//   - No connection breaks, unless it has begun in the blind spot of a fault.
+//   - No connection breaks, unless it has begun in the blind spot of a fault or a rehash.
 //   - Soon after a fault, every host has every open connection.
 //   - By then, no host has a connection that has ended, unless its only witness could not report that.
 //
@@ -42,7 +42,8 @@ func TestSimulation(t *testing.T) {
 				s.run(3 * time.Second)
 				for range 4 {
 					faults := []func(*simulatedHost){s.cut, s.cut, s.pause, s.restart, s.move}
-					faults[s.random.IntN(len(faults))](s.hosts[s.random.IntN(len(s.hosts))])
+					targets := slices.Concat(s.hosts, s.routes, s.routes) // mostly the owner
+					faults[s.random.IntN(len(faults))](targets[s.random.IntN(len(targets))])
 					s.run(s.between(2500*time.Millisecond, 5*time.Second))
 					s.checkTables()
 				}
@@ -263,12 +264,20 @@ func (s *simulation) exchangePackets(c *simulatedConnection) {
 	}
 }
 
+// A connection without copies may meet the entry of a predecessor that has closed too recently to be retired.
+func (s *simulation) rehash(routes []*simulatedHost) {
+	s.routes = routes
+	for _, c := range s.open {
+		c.mayBreak = c.mayBreak || time.Since(c.began) < blindSpot
+	}
+}
+
 // leave lets the other hosts and the network notice that a host is away.
 func (s *simulation) leave(h *simulatedHost) {
 	s.run(100 * time.Millisecond)
 	others := s.othersThan(h)
 	if s.isSpread {
-		s.routes = others
+		s.rehash(others)
 	} else if s.routes[0] == h {
 		s.routes = others[:1]
 	}
@@ -293,7 +302,7 @@ func (s *simulation) rejoin(h *simulatedHost) {
 	switch {
 	case s.isSpread:
 		s.run(300 * time.Millisecond)
-		s.routes = s.hosts
+		s.rehash(s.hosts)
 	case h.owner.Load() == h && s.random.IntN(3) > 0:
 		s.move(h)
 	default:
