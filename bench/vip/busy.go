@@ -33,6 +33,8 @@ const (
 	busyFollowTime = 3 * time.Second
 	// watchMargin lets clients notice a cut that happens at the end of vip.keepFlows.
 	watchMargin = 5 * time.Second
+	// uncopiedAge is the age up to which a connection may have no copy on the standby. Chance decides whether one of those is lost.
+	uncopiedAge = 100 * time.Millisecond
 )
 
 func busyPods() []int { return []int{50, 51, 52} }
@@ -157,7 +159,8 @@ type busyResult struct {
 	kind      faultKind
 	contender string
 
-	Service tally `json:"service"`
+	Service  tally `json:"service"`
+	Uncopied tally `json:"service_at_fault"` // the part of Service that was opened within uncopiedAge of the fault's start
 	// The WebSockets are grouped by the time at which they were opened.
 	Before tally `json:"websockets_before"`
 	During tally `json:"websockets_during"`
@@ -202,7 +205,17 @@ func (r *busyResult) measure(t testing.TB, p pair, opts busyOptions, endLoad fun
 	repaired := began.Add(r.kind.duration)
 	loadEnd := repaired.Add(failbackDelay + busyFollowTime)
 	watchEnd := loadEnd.Add(opts.keepFlows + watchMargin)
-	clients.openUntil(t.Context(), loadEnd, serviceInterval, func() { r.Service.add(clients.useService(t.Context(), serviceLifetime)) })
+	clients.openUntil(t.Context(), loadEnd, serviceInterval, func() {
+		const maxLogged = 5
+		opened := time.Since(began)
+		err := clients.useService(t.Context(), serviceLifetime)
+		if opened.Abs() < uncopiedAge {
+			r.Uncopied.add(err)
+		}
+		if lost := r.Service.add(err); err != nil && lost <= maxLogged {
+			t.Logf("busy/%s/%s: lost a connection that opened %+.3f s from the fault's start: %v", r.contender, r.kind.key, opened.Seconds(), err)
+		}
+	})
 	clients.openUntil(t.Context(), loadEnd, webSocketInterval, func() {
 		group := &r.After
 		if now := time.Now(); now.Before(began) {
@@ -236,18 +249,21 @@ func reportBusySite(out io.Writer, opts busyOptions, results []*busyResult, json
 	}
 	jsonResult["busy"] = byFault
 	var table figure.Table
-	table.Row("fault", "by", "service lost", "WebSockets lost: before", "during", "after", "no worse than earlier")
+	table.Row("fault", "by", "service lost", "of those, at the fault", "WebSockets lost: before", "during", "after", "no worse than earlier")
 	for _, r := range results {
 		verdict := ""
 		if earlier := byFault[r.kind.key]["earlier"]; earlier != nil && r.contender == "headgate" {
 			verdict = map[bool]string{false: "yes", true: "MISSED"}[r.isWorseThan(earlier)]
 		}
-		table.Row(r.kind.key, r.contender, r.Service.String(), r.Before.String(), r.During.String(), r.After.String(), verdict)
+		table.Row(r.kind.key, r.contender, r.Service.String(), fmt.Sprint(r.Uncopied.Lost),
+			r.Before.String(), r.During.String(), r.After.String(), verdict)
 	}
 	const notes = "\na busy site, each fault %d times: a TCP service with %d in TIME_WAIT and a new connection each %s, which lasts %s;\n" +
 		"a new WebSocket each %s before, during and after the fault, watched until vip.keepFlows (%s) after the failback is over;\n" +
-		"a connection is lost after a reset or %s without a response; keepalived has its defaults and plain NAT\n\n"
-	_, err := fmt.Fprintf(out, notes, opts.repeats, opts.closed, serviceInterval, serviceLifetime, webSocketInterval, opts.keepFlows, patience)
+		"a connection is lost after a reset or %s without a response; keepalived has its defaults and plain NAT;\n" +
+		"at the fault: opened within %s of its start, perhaps before a copy was sent; the last column ignores these\n\n"
+	_, err := fmt.Fprintf(out, notes,
+		opts.repeats, opts.closed, serviceInterval, serviceLifetime, webSocketInterval, opts.keepFlows, patience, uncopiedAge)
 	if err != nil {
 		return err
 	}
@@ -255,10 +271,6 @@ func reportBusySite(out io.Writer, opts busyOptions, results []*busyResult, json
 }
 
 func (r *busyResult) isWorseThan(other *busyResult) bool {
-	for i, own := range r.tallies() {
-		if own.Lost > other.tallies()[i].Lost {
-			return true
-		}
-	}
-	return false
+	return r.Service.Lost-r.Uncopied.Lost > other.Service.Lost-other.Uncopied.Lost ||
+		r.Before.Lost > other.Before.Lost || r.During.Lost > other.During.Lost || r.After.Lost > other.After.Lost
 }

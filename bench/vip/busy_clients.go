@@ -52,13 +52,14 @@ type tally struct {
 	Lost int `json:"lost"`
 }
 
-func (c *tally) add(outcome error) {
+func (c *tally) add(outcome error) (lost int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.Open++
 	if outcome != nil {
 		c.Lost++
 	}
+	return c.Lost
 }
 
 func (c *tally) String() string {
