@@ -19,7 +19,7 @@ func validityOf(c *x509.Certificate) Validity {
 	return Validity{Subject: c.Subject.String(), NotBefore: c.NotBefore, NotAfter: c.NotAfter}
 }
 
-// LastCA returns the CA of a valid bundle that expires last. The others do not count, because a bundle keeps an old CA beside its successor.
+// LastCA returns the CA of a valid bundle that expires last. The others do not count, because an old CA stays beside its successor.
 func LastCA(bundle []byte) Validity {
 	list, err := certListRules{}.parse(bundle)
 	if err != nil {

@@ -24,13 +24,15 @@ func (f *bootstrapFlags) onlyAsksForTokens(cmd *cobra.Command) bool {
 }
 
 // prepareRenewal leaves the roles as they are, because all earlier tokens would get the added rights too.
-func (f *bootstrapFlags) prepareRenewal(ctx context.Context, report io.Writer, cluster *clustersetup.Cluster, plan clustersetup.Plan) error {
+func (f *bootstrapFlags) prepareRenewal(
+	ctx context.Context, report io.Writer, cluster *clustersetup.Cluster, plan clustersetup.Plan,
+) error {
 	leftOut, err := cluster.ApplyWithoutRoles(ctx, plan)
 	if err != nil || !leftOut {
 		return err
 	}
-	_, err = fmt.Fprintf(report, "%-10s this run only renews tokens, and has changed no role; if the hosts need the rights that were left out, "+
-		"run: %s\n", "NOTE", f.commandThatAdds(plan))
+	_, err = fmt.Fprintf(report, "%-10s this run only renews tokens, and has changed no role; if the hosts need the rights that were left "+
+		"out, run: %s\n", "NOTE", f.commandThatAdds(plan))
 	return err
 }
 

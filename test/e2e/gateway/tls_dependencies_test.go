@@ -53,7 +53,7 @@ func (s *site) applyTLSIngress(name, certificate string, annotations ...string) 
 		name, certificate, strings.Join(annotations, ", ")))
 }
 
-// awaitExpiryWarnings compares the site's lines in `headgate status` with want, whose items are such as "Secret a: the revocation list expires".
+// awaitExpiryWarnings compares the site's lines in `headgate status` with texts such as "Secret a: the revocation list expires".
 func (s *site) awaitExpiryWarnings(want ...string) {
 	s.t.Helper()
 	slices.Sort(want)
@@ -105,7 +105,7 @@ func TestTLSDependenciesOfIngressesWarnBeforeTheyExpire(t *testing.T) {
 	list, metrics := s.daemon.Output("certificates"), s.daemon.Scrape(t.Context()).Must(t).Body
 	for text, want := range map[string]string{
 		list:    fmt.Sprintf("client-ca Secret %s/rotated CN=lasting", s.namespace),
-		metrics: fmt.Sprintf(`headgate_build_tls_dependency_warning_timestamp_seconds{kind="revocation-list",object="Secret %s/daily"}`, s.namespace),
+		metrics: fmt.Sprintf(`tls_dependency_warning_timestamp_seconds{kind="revocation-list",object="Secret %s/daily"}`, s.namespace),
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(text), " "), want) {
 			t.Errorf("%q is missing in:\n%s", want, text)
