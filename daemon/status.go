@@ -206,7 +206,7 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	hostStatus := rp.withOtherProcesses(context.WithoutCancel(ctx), statusOfDaemon) // queries the other processes even if ctx has ended
 	daemonGrade, vipProcessGrade := statusOfDaemon.Grade.Grade, hostStatus.Grade.Grade
 	vipProcessIsBehind := daemonGrade == grade.Current && vipProcessGrade == grade.Stale
-	addPendingIf(vipProcessIsBehind, "the VIP process does not know yet that this host is current")
+	addPendingIf(vipProcessIsBehind, "the VIP process does not know yet that this host is up to date")
 	hostStatus.Pending = pending
 	return hostStatus
 }

@@ -56,7 +56,7 @@ metadata: {name: headgate-read}
 rules:
   # Which Ingresses are ours: the controller of their IngressClass. IngressClasses belong to no namespace.
   - {apiGroups: [networking.k8s.io], resources: [ingressclasses], verbs: [list, watch]}
-  # Hosts, paths and backends. get: publish.clearOnStop looks again before it takes the addresses out.
+  # Hosts, paths and backends. get: publish.clearOnStop reads the Ingress again before it removes the addresses.
   - {apiGroups: [networking.k8s.io], resources: [ingresses], verbs: [get, list, watch]}
   # Ports of the Services.
   - {apiGroups: [""], resources: [services], verbs: [list, watch]}
@@ -70,7 +70,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: headgate
 subjects:
   - {kind: ServiceAccount, namespace: headgate-system, name: headgate}
 ---
-# Without this role headgate still serves, but cannot do what its rules are for.
+# This role is optional: without it, headgate still serves traffic, but lacks the features named below.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: headgate-optional}
@@ -131,14 +131,14 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: headgate
 subjects:
   - {kind: ServiceAccount, namespace: headgate-system, name: headgate}
 ---
-# Who writes, where several hosts serve one cluster (status.leaseNamespace, status.leaseName).
+# Elects the host that writes status, if several hosts serve one cluster (status.leaseNamespace, status.leaseName).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {namespace: headgate-system, name: headgate-lease}
 rules:
   # The Lease that elects the one host which writes status and Events. A create cannot be limited to a name.
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
-  # Holding it, and giving it back. On it stands which Ingresses without a class are served.
+  # Renewing and releasing that Lease. It also records which Ingresses without a class are served.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [edge-status], verbs: [get, update]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -34,7 +34,7 @@ func (s Status) processConditions() (list health.List) {
 	}
 	stream := processKind{
 		name: "stream process", unit: "headgate-stream", unreachable: health.StreamProcessUnreachable,
-		upgradeAdvice: "it switches to a new binary by itself, and `journalctl -u headgate-stream` says why it has not",
+		upgradeAdvice: "it normally switches to a new binary by itself; `journalctl -u headgate-stream` shows why it has not",
 		upgradeRemedy: "journalctl -u headgate-stream -n 50",
 	}
 	return slices.Concat(list, s.conditionsOf(s.VIPProcess, vip), s.conditionsOf(s.StreamProcess, stream))

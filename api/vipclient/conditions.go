@@ -69,7 +69,7 @@ func (s Status) ownConditions() (list health.List) {
 		list = append(list, s.poorHealthCondition())
 	}
 	if s.Draining {
-		list.Add(health.HostDrained, "this host is drained: 'headgate undrain' ends that")
+		list.Add(health.HostDrained, "this host is drained: run 'headgate undrain' to put it back into service")
 	}
 	return list
 }
@@ -126,7 +126,7 @@ func (s Status) memberConditions() (list health.List) {
 		var c health.Condition
 		switch {
 		case m.Error != "": // its messages cannot be decoded
-			c = health.New(health.MemberIncompatible, "%s is not understood: %s", m.Host, m.Error)
+			c = health.New(health.MemberIncompatible, "the heartbeats of %s cannot be decoded: %s", m.Host, m.Error)
 		case !m.Alive:
 			c = health.New(health.MemberDown, "%s is down: %s", m.Host, WhyDown(m))
 		case !m.Ready:
@@ -190,7 +190,8 @@ func (s Status) linkConditions() (list health.List) {
 	for _, member := range s.Heartbeats {
 		for _, channel := range member.Channels {
 			if channel.Lost {
-				list.Add(health.MemberLinkFailing, "%s is not heard by %s, only by others", member.Host, channel.Channel)
+				list.Add(health.MemberLinkFailing, "the heartbeats of %s do not arrive over the channel %s, only over other channels",
+					member.Host, channel.Channel)
 			}
 		}
 	}

@@ -45,7 +45,7 @@ func (s Status) describeOccupant(mac string) string {
 			"and see 'headgate doctor'", host, mac)
 	}
 	return fmt.Sprintf(
-		"the machine with hardware address %s answers for it, and may be an edge host that is not heard: see 'headgate doctor'", mac)
+		"the machine with hardware address %s answers for it, and may be an edge host whose heartbeats do not arrive: see 'headgate doctor'", mac)
 }
 
 func (s Status) OccupiedAddresses() map[string][]string {

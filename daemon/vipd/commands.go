@@ -62,7 +62,7 @@ func (p *Process) move(ctx context.Context, args vipclient.Order) (string, error
 		return "", fmt.Errorf("%s did not take %s over within %s: 'headgate vip status' there may say why",
 			args.Host, args.VIP, vipclient.MoveTimeout)
 	}
-	return fmt.Sprintf("%s is at %s", args.VIP, args.Host), nil
+	return fmt.Sprintf("%s is now on %s", args.VIP, args.Host), nil
 }
 
 func findVIP(s vipclient.Status, name string) *speaker.VIPStatus {
@@ -93,7 +93,7 @@ func (p *Process) release(ctx context.Context, args vipclient.Order) (string, er
 	if v.Owner == "" {
 		return args.VIP + " is released; no other host can serve it", nil
 	}
-	return fmt.Sprintf("%s is released; it is at %s", args.VIP, strings.Join(v.ServingHosts(), ", ")), nil
+	return fmt.Sprintf("%s is released; it is now on %s", args.VIP, strings.Join(v.ServingHosts(), ", ")), nil
 }
 
 // A marker file (p.paths.Drained) keeps the host drained across restarts.

@@ -183,7 +183,7 @@ func (m *members) syncDetector(ctx context.Context) {
 	slices.Sort(forgotten)
 	for _, name := range forgotten {
 		m.log.Info("forgot a host that has been silent for a long time", "peer", name)
-		m.send(ctx, speaker.MemberEvent{Host: election.Host(name), Kind: speaker.MemberGone, Reason: "no member any more"})
+		m.send(ctx, speaker.MemberEvent{Host: election.Host(name), Kind: speaker.MemberGone, Reason: "it is no longer a member of the group"})
 	}
 }
 

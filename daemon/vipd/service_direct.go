@@ -56,7 +56,7 @@ func (p *Process) othersMetadata() map[string]string {
 
 func (p *Process) probeLink(ctx context.Context, iface string, a netip.Addr) (net.HardwareAddr, bool, error) {
 	if p.wire == nil {
-		return nil, false, errors.New("this process shares no addresses")
+		return nil, false, errors.New("this VIP process manages no VIPs")
 	}
 	return p.wire.Probe(ctx, speaker.Address{IP: a, Interface: iface})
 }
@@ -118,7 +118,7 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts",
 				node, s.process.host)
 		case serviceSubnetIndex >= 0 && subnets[serviceSubnetIndex].Interface != subnets[nodeSubnetIndex].Interface:
-			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's answers would take another way: "+
+			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's replies would take another path: "+
 				"use an address in the network of the nodes",
 				s.process.host, node, subnets[nodeSubnetIndex].Interface, subnets[serviceSubnetIndex].Interface)
 		}

@@ -80,7 +80,8 @@ func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
 	}
 	for _, h := range status.Copies.Hosts {
 		if h.Error != "" && groupStatus.LostAddress == "" {
-			addWarning("connections are not copied to %s, so a failover would cut some (%s): open TCP port %d there, and run this release",
+			addWarning("connections are not copied to %s, so a failover would cut some (%s): "+
+				"open TCP port %d there, and upgrade that host if it runs an older release",
 				h.Host, h.Error, s.flowReplicator.Listen.Port())
 		}
 	}

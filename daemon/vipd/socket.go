@@ -22,7 +22,7 @@ var ErrRunning = errors.New("another VIP process runs on this runtime directory"
 // The directory's mode keeps other users away from the socket.
 func openSocket(ctx context.Context, paths vipclient.Paths) (*socket.Socket, error) {
 	if err := os.MkdirAll(paths.Dir, 0o750); err != nil {
-		return nil, fmt.Errorf("runtimeDir: %w: write the path of a folder that this user may make and write", err)
+		return nil, fmt.Errorf("runtimeDir: %w: choose a folder that this user can create and write to", err)
 	}
 	s, err := socket.Open(ctx, paths.Socket, paths.Lock)
 	if err != nil {

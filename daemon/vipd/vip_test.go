@@ -282,8 +282,8 @@ func TestCommands(t *testing.T) {
 		want    string // the message for the administrator, or the text of the error
 		wantErr error
 	}{
-		{"move", vipclient.Order{VIP: "192.0.2.10", Host: "edge1"}, "192.0.2.10 is at edge1", nil},
-		{"move", vipclient.Order{VIP: "2001:DB8:0::10", Host: "edge1"}, "2001:db8::10 is at edge1", nil},
+		{"move", vipclient.Order{VIP: "192.0.2.10", Host: "edge1"}, "192.0.2.10 is now on edge1", nil},
+		{"move", vipclient.Order{VIP: "2001:DB8:0::10", Host: "edge1"}, "2001:db8::10 is now on edge1", nil},
 		{
 			"move", vipclient.Order{VIP: "web", Host: "edge2"},
 			`not done: web cannot be moved to edge2: no host of that name is known: write one of ["edge1"]`, vipclient.ErrRefused,

@@ -27,7 +27,7 @@ const (
 var (
 	errAbsent  = errors.New("it sends no heartbeats")
 	errPaused  = errors.New("this process was paused")
-	errTooSlow = errors.New("it takes the copies too slowly")
+	errTooSlow = errors.New("it receives the copied connections too slowly")
 )
 
 // link sends records to one other host over TLS, and reconnects after errors. It outlasts that host's absence. Each connection begins with

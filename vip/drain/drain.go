@@ -193,7 +193,7 @@ func (d *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Tim
 // A packet that no host of the ring recognizes returns to the first host, which then processes it normally.
 func (d *Drainer) ForwardInRing(vips []netip.Addr, nextHost netip.Addr, ring Ring, until time.Time) error {
 	if ring.Hosts > MaxHosts {
-		return fmt.Errorf("flows cannot be at %d hosts: want at most %d", ring.Hosts, MaxHosts)
+		return fmt.Errorf("flows cannot be forwarded to %d hosts: the limit is %d", ring.Hosts, MaxHosts)
 	}
 	fam, err := familyOf(nextHost)
 	if err != nil {
@@ -260,7 +260,7 @@ func (d *Drainer) validateTarget(vip, nextHost netip.Addr) error {
 		return fmt.Errorf("flows of %s cannot go to %s: name the old owner by an %s address on the VIP's network", vip, nextHost, fam.label)
 	}
 	if vip.Unmap() == nextHost.Unmap() {
-		return fmt.Errorf("flows of %s cannot go to itself: name the old owner by an address of its own", vip)
+		return fmt.Errorf("flows of %s cannot be forwarded to that same address: use the old owner's own address", vip)
 	}
 	return nil
 }
@@ -312,7 +312,7 @@ func (d *Drainer) interfaceTo(nextHost netip.Addr) (int, error) {
 		return l.Attrs().Index, nil
 	}
 	if nextHost.IsLinkLocalUnicast() && nextHost.Is6() {
-		return 0, fmt.Errorf("the old owner %s needs the interface behind it, as in %s%%eth0", nextHost, nextHost)
+		return 0, fmt.Errorf("the address %s of the old owner needs an interface as its zone, as in %s%%eth0", nextHost, nextHost)
 	}
 	found, err := d.netlinkHandle.RouteGet(nextHost.AsSlice())
 	if err != nil {

@@ -61,7 +61,7 @@ func TestForwardRejectsInvalidArguments(t *testing.T) {
 		{vip: v4.vip, oldOwner: netip.MustParseAddr("198.51.100.1"), until: until, wantInError: "same Ethernet"},
 		{vip: v4.vip, oldOwner: netip.MustParseAddr("203.0.113.1"), until: until, wantInError: "route to the old owner"},
 		{vip: v4.vip, oldOwner: v4.newOwner.Addr(), until: until, wantInError: "is this host"},
-		{vip: v4.vip, oldOwner: v4.vip, until: until, wantInError: "cannot go to itself"},
+		{vip: v4.vip, oldOwner: v4.vip, until: until, wantInError: "cannot be forwarded to that same address"},
 		{vip: v6.vip, oldOwner: v4.oldOwner.Addr(), until: until, wantInError: "IPv6 address"},
 		{vip: v4.vip, oldOwner: v6.oldOwner.Addr(), until: until, wantInError: "IPv4 address"},
 		{vip: v6.vip, oldOwner: netip.MustParseAddr("fe80::1"), until: until, wantInError: "fe80::1%eth0"},

@@ -82,7 +82,7 @@ func familyOf(ip netip.Addr) (family, error) {
 	case ip.Is6():
 		return ipv6(), nil
 	}
-	return family{}, errors.New("flows of no address cannot be kept")
+	return family{}, errors.New("flows cannot be kept, because no address was given")
 }
 
 func (fam family) defineKeptSet(table *nftables.Table) *nftables.Set {

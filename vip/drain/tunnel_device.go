@@ -198,7 +198,7 @@ func (r remote) add(usedFamilies []family) error {
 		errs = append(errs, netlink.NeighSet(r.neighbor(fam)), netlink.RouteReplace(route))
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("lead %s to %s: %w", TunnelName, r.address, err)
+		return fmt.Errorf("add the route through %s to %s: %w", TunnelName, r.address, err)
 	}
 	return nil
 }

@@ -381,11 +381,12 @@ func (m *member) asBlocker(name string, portFingerprint uint32) blocker {
 	}
 	offerIsKnown := m.syncedChecksum != "" && m.lastError == ""
 	if usesDSR && !offerIsKnown {
-		return blocker{message: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}
+		return blocker{message: fmt.Sprintf("edge host %s has not reported whether it supports direct server return: "+
+			"see 'headgate gossip status'", name)}
 	}
 	return blocker{
-		message: fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, "+
-			"and see 'headgate services' there", name),
+		message: fmt.Sprintf("edge host %s does not offer direct server return: "+
+			"upgrade that host, give it the same loadBalancer.directReturn, and see 'headgate services' there", name),
 		knownNotToOffer: true,
 	}
 }

@@ -217,7 +217,7 @@ func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 		}
 
 		advanceTime(2 * offerGracePeriod)
-		if !strings.Contains(a.Verdicts()[portKey].Obstacle, "edge host old does not offer it") {
+		if !strings.Contains(a.Verdicts()[portKey].Obstacle, "edge host old does not offer direct server return") {
 			t.Errorf("got %+v, want an obstacle that names the old host", a.Verdicts())
 		}
 

@@ -25,7 +25,7 @@ func familyOf(s *forward.Service) family {
 			return f
 		}
 	}
-	panic("a service without an address has passed its check") // unreachable: a valid service has an IPv4 or an IPv6 address
+	panic("a service without an address has passed validation") // unreachable: a valid service has an IPv4 or an IPv6 address
 }
 
 // Bindings reads the bindings of a service from the kernel, by client IP. It may run while another goroutine changes the forwarding rules

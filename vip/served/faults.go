@@ -202,7 +202,7 @@ func (t *Tracker) Accept(now time.Time) (Fault, error) {
 		return "", nil
 	}
 	if fault == OtherCluster && memory.State.Routes == 0 {
-		return "", fmt.Errorf("this host reads the cluster %s, which is not its group's and has no routes: "+
+		return "", fmt.Errorf("this host reads the cluster %s, which has no routes and is not the cluster of its group: "+
 			"correct its kubeconfig, or create the routes first", memory.State.Cluster)
 	}
 	if fault == OtherCluster {
@@ -221,9 +221,9 @@ func (t *Tracker) checkClusterIsIntended(p *partner) error {
 			"correct its kubeconfig, or give all hosts the new kubeconfig and reload them", p.name, localState.Routes, p.State.Routes)
 	}
 	if p.State.Home != "" && p.State.Home != localState.Home {
-		return fmt.Errorf("the group has made %s its primary cluster, and accepting this host's cluster would undo that move: "+
-			"copy the key clusters and its kubeconfigs from %s, and run `headgate reload`; "+
-			"to move back on purpose, use `headgate clusters home`", p.State.Home, p.name)
+		return fmt.Errorf("the group has made %s its primary cluster, and accepting this host's cluster would undo that move: copy the setting "+
+			"clusters and its kubeconfigs from %s, and run `headgate reload`; to move back on purpose, use `headgate clusters home`",
+			p.State.Home, p.name)
 	}
 	return nil
 }

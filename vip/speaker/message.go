@@ -393,7 +393,7 @@ func decode(encoded []byte) (*message, error) {
 	malformed := r.failed() || len(r.rest) > 0
 	overLimits := len(msg.MACAddresses) > maxMACAddresses || len(msg.Entries) > MaxVIPs
 	if malformed || overLimits {
-		return nil, fmt.Errorf("%w: %d bytes that do not fit version %d", errInvalidMessage, len(encoded), version)
+		return nil, fmt.Errorf("%w: the length of %d bytes is wrong for version %d", errInvalidMessage, len(encoded), version)
 	}
 	return msg, nil
 }

@@ -42,7 +42,7 @@ function _M.parse_headers(header)
     }
     for _, name in ipairs({ "schema", "pusher", "revision", "base", "part", "parts" }) do
         if not push[name] then
-            return nil, "X-Headgate-" .. name .. " is missing or not of its form"
+            return nil, "X-Headgate-" .. name .. " is missing or malformed"
         end
     end
     if push.part < 1 or push.part > push.parts then

@@ -366,7 +366,7 @@ local GROUPS = {
 }
 
 local function describe_mismatch(consequence)
-    return "this build of nginx has other structures than headgate knows, so " .. consequence
+    return "the internal structures of this nginx build differ from those that headgate expects, so " .. consequence
         .. ": upgrade headgate, or install an nginx that it supports"
 end
 

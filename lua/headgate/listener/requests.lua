@@ -72,7 +72,7 @@ function _M.router(deps)
         elseif host_listener and host_listener.stream then -- the listener serves TLSRoutes, not HTTP
             return MISDIRECTED, "listener " .. host_listener.id .. " gives connections to TLSRoutes"
         elseif host_listener and host_listener ~= sni_listener then
-            return MISDIRECTED, "the server name of TLS does not lead to listener " .. host_listener.id
+            return MISDIRECTED, "the TLS server name (SNI) does not match listener " .. host_listener.id
         end
     end
 

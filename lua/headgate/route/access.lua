@@ -100,10 +100,10 @@ function _M.decide_exemption(check, r)
             r:pin_host()
         end
         if r.explaining then
-            r:note("the except of EdgePolicy " .. check.policy .. " lifts its checks")
+            r:note("the except list of EdgePolicy " .. check.policy .. " exempts the request from that policy's checks")
         end
     elseif lost_by_rewrite and r.explaining then
-        r:note("the except of EdgePolicy " .. check.policy .. " does not apply, because the path "
+        r:note("the except list of EdgePolicy " .. check.policy .. " does not apply, because the path "
             .. "is rewritten to " .. exceptions.planned_backend_path(r) .. ", which checked requests can "
             .. "reach too; add that path to except if it is public")
     end

@@ -229,8 +229,8 @@ function _M.new(deps)
         -- A rule may match on a header that a policy sets to the verified identity, such as "X-User: ann". But the router has chosen the
         -- rule before any check, by the value that the client sent. So reject the request if the checks have since found another identity.
         if route.matched_identity and matched_identity.is_forged(r) then
-            return reject_after_checks(r, "the rule matches on a header of forward, and the client has "
-                .. "sent a value that the policy has not verified")
+            return reject_after_checks(r, "the rule matches on a header that the policy sets (forward), but the client has sent its own, "
+                .. "unverified value")
         end
         if route.origin then
             return router_functions.redirect_to_origin(route, r.captures, r.path)
@@ -259,8 +259,8 @@ function _M.new(deps)
         responded = plan.send and plan.send(r)
         -- A policy may exempt /public from its check. If a filter has since changed the path to /admin, the exemption no longer applies.
         if not responded and not exit_guard.permits(r, "backend") then
-            return reject_after_checks(r, "a filter has changed the path or the method, so the except "
-                .. "of a policy no longer holds")
+            return reject_after_checks(r, "a filter has changed the path or the method, "
+                .. "so the request no longer matches the policy's except list")
         end
         if not responded and plan.ready then
             plan.ready(r)

@@ -85,7 +85,8 @@ func readAll(dir string, lastGood Set) (files Set, refused []string) {
 		}
 	}
 	for _, name := range misplaced {
-		refused = append(refused, filepath.Join(dir, name)+": it is in no context; move it to one of the folders main, http, server and location")
+		refused = append(refused, filepath.Join(dir, name)+": it is not in the folder of an nginx context; "+
+			"move it to one of the folders main, http, server and location")
 	}
 	return files, refused
 }

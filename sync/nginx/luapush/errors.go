@@ -14,9 +14,9 @@ var (
 	// ErrStale means that the proxy already has this revision or a newer one.
 	ErrStale = errors.New("the proxy already holds this revision or a newer one")
 	// ErrBaseMismatch means that the push is a delta against a revision that is not the proxy's current revision.
-	ErrBaseMismatch = errors.New("the proxy holds another state than the push was computed against")
+	ErrBaseMismatch = errors.New("the proxy's state changed before the update arrived")
 	// ErrBusy means that another process holds the push lock. ResponseError.Pusher names that process.
-	ErrBusy = errors.New("another pusher is at work")
+	ErrBusy = errors.New("another daemon is pushing to the proxy")
 	// ErrSchema means that the proxy's Lua code expects a different version of the state format.
 	ErrSchema = errors.New("the proxy's Lua code has another schema")
 	// ErrMemory means that the shared memory is full. The old state is usually intact, because a push stores all new objects before it

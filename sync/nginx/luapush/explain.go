@@ -243,7 +243,7 @@ func (r *ProbeResult) parseHeaders(h http.Header) error {
 	if text := h.Get("X-Headgate-Explain"); text != "" {
 		r.Router = new(RouterView)
 		if err := json.Unmarshal([]byte(text), r.Router); err != nil {
-			return fmt.Errorf("decode the router's account: %w", err)
+			return fmt.Errorf("decode the proxy's explanation: %w", err)
 		}
 	}
 	text := h.Get("X-Headgate-Sent")

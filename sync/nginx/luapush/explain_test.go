@@ -99,7 +99,7 @@ func TestExplain(t *testing.T) {
 		{name: "no HTTP", response: "hello\r\n\r\n", wantErr: "read the answer"},
 		{
 			name: "malformed X-Headgate-Explain", response: "HTTP/1.1 200 OK\r\nX-Headgate-Explain: x\r\n\r\n",
-			wantErr: "decode the router's account",
+			wantErr: "decode the proxy's explanation",
 		},
 		{
 			name: "malformed X-Headgate-Sent", response: "HTTP/1.1 200 OK\r\nX-Headgate-Sent: x\r\n\r\n",

@@ -59,7 +59,7 @@ func (h Holder) Remedy() string {
 	case h.PID != 0:
 		return "kill " + strconv.Itoa(h.PID)
 	}
-	return "ss -ltnp, as root, shows its process: stop that"
+	return "run ss -ltnp as root to find the process, and stop it"
 }
 
 // TakenAddress is an address on which nginx cannot listen, because another process uses it or a socket of nginx overlaps it.

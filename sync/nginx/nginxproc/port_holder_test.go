@@ -93,8 +93,8 @@ func TestHolderDescriptionAndRemedy(t *testing.T) {
 		// A login session and the unit that runs all of a user's services must not be disabled, so the remedy is to kill the process.
 		{Holder{PID: 900, Name: "python3", Unit: "session-3.scope", User: "root"}, "python3 (PID 900, unit session-3.scope)", "kill 900"},
 		{Holder{PID: 901, Name: "caddy", Unit: "user@1000.service", User: "ann"}, "caddy (PID 901, unit user@1000.service)", "kill 901"},
-		{Holder{User: "33"}, "a process of the user 33", "ss -ltnp, as root, shows its process: stop that"},
-		{Holder{}, "another process", "ss -ltnp, as root, shows its process: stop that"},
+		{Holder{User: "33"}, "a process of the user 33", "run ss -ltnp as root to find the process, and stop it"},
+		{Holder{}, "another process", "run ss -ltnp as root to find the process, and stop it"},
 	} {
 		if got := c.holder.String(); got != c.description {
 			t.Errorf("%+v is called %q, want %q", c.holder, got, c.description)

@@ -73,7 +73,7 @@ func parseBindFailures(log string) []string {
 
 var (
 	errExited = errors.New("the master ended")
-	errGaveUp = errors.New("nginx gave up the new configuration")
+	errGaveUp = errors.New("nginx rejected the new configuration")
 )
 
 const anyGeneration = ""

@@ -174,7 +174,8 @@ func (p *Proxy) checkBinary() error {
 	if !ok || SameProgram(master.binaryPath(), p.cfg.Binary) {
 		return nil
 	}
-	return fmt.Errorf("%s runs (PID %d), but %s should: run systemctl restart headgate-proxy headgate, which refuses no request",
+	return fmt.Errorf("%s is running (PID %d) instead of %s: run systemctl restart headgate-proxy headgate, "+
+		"which switches over without refusing requests",
 		master.binaryPath(), master.pid, p.cfg.Binary)
 }
 

@@ -251,7 +251,7 @@ func TestChangedBinaryNeedsARestart(t *testing.T) {
 	env.installation.Binary = other
 	_, upgradeErr := env.newUnitProxy().Upgrade(t.Context())
 	reloadErr := env.newUnitProxy().CheckAndReload(t.Context())
-	want := " runs (PID " + strconv.Itoa(master.pid) + "), but " + other + " should: run systemctl restart"
+	want := " is running (PID " + strconv.Itoa(master.pid) + ") instead of " + other + ": run systemctl restart"
 	for _, err := range []error{reloadErr, upgradeErr} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error containing %q", err, want)

@@ -198,7 +198,7 @@ func readFrom(r io.ReaderAt, fileSize int64) (replayedLog, error) {
 }
 
 // errNoCompletePush means that no complete push follows: the file ends there, or the push is truncated or corrupt.
-var errNoCompletePush = errors.New("no whole push")
+var errNoCompletePush = errors.New("it holds no complete push")
 
 type parsedPush struct {
 	revision  uint64

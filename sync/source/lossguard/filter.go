@@ -101,9 +101,9 @@ type ReleaseReason string
 // The reasons, as they appear in the log.
 const (
 	CameBack    ReleaseReason = "they came back"
-	Confirmed   ReleaseReason = "a complete reading of the source, in good order, confirms that they are gone"
+	Confirmed   ReleaseReason = "a complete and error-free reading of the source confirms that they are gone"
 	Accepted    ReleaseReason = "accepted by the administrator"
-	HoldExpired ReleaseReason = "the time to hold them is over"
+	HoldExpired ReleaseReason = "the time limit for keeping them has passed"
 )
 
 // Filter protects against a faulty source that suddenly reports most objects as deleted. If a mass deletion coincides with a connection
@@ -410,7 +410,7 @@ func (r Report) Held() Sizes {
 }
 
 func (r Report) String() string {
-	return fmt.Sprintf("the source had %s and has %s now, which may not be true: %s", r.Before, r.Now, r.Why)
+	return fmt.Sprintf("the source listed %s before and lists %s now, which may be wrong: %s", r.Before, r.Now, r.Why)
 }
 
 func (f *Filter) Report() Report {

@@ -166,7 +166,7 @@ func (g *Guard) logChanges(now time.Time, before, after Report) {
 		g.lastWarningAt = now
 		g.log.Warn("the source suddenly lists far fewer objects; still serving the old ones",
 			"had", after.Before.String(), "has", after.Now.String(), "why", after.Why, "until", after.Until,
-			"advice", "headgate accept lets them go at once")
+			"advice", "run headgate accept to stop serving them now")
 	case wasHolding && !isHolding:
 		g.log.Info("serving what the source lists again", "why", string(g.filter.LastReleaseReason()), "serves", after.Now.String())
 	case hasGrown && now.Sub(g.lastWarningAt) >= growthWarningPeriod:

@@ -155,7 +155,7 @@ func TestGuardRelistsAndThenReleases(t *testing.T) {
 	for _, want := range []string{
 		`level=WARN msg="the source suddenly lists far fewer objects; still serving the old ones" had="40 routes, 80 endpoints, ` +
 			`40 services" has="10 routes, 20 endpoints, 10 services" why="a watch broke off"`,
-		`level=INFO msg="serving what the source lists again" why="a complete reading of the source, in good order, confirms that they are gone"`,
+		`level=INFO msg="serving what the source lists again" why="a complete and error-free reading of the source confirms that they are gone"`,
 	} {
 		if strings.Count(logged.String(), want) != 1 {
 			t.Errorf("want once %s in\n%s", want, logged.String())

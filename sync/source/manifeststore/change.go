@@ -104,11 +104,12 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	changesPlugin := current.Plugin || next.Plugin
 	if changesPlugin && !r.MayChangePlugins {
 		return nil, api.Errorf(http.StatusForbidden,
-			"a plugin runs beside all TLS keys, so only root may change one: run the command on the host, with sudo")
+			"plugins run in the process that holds all TLS keys, so only root may change one: run the command on the host, with sudo")
 	}
 	createsManifest := !current.exists() && !next.Deleted
 	if createsManifest && len(o.List()) >= maxManifests {
-		return nil, api.Errorf(http.StatusConflict, "this host has %d manifests: put more objects into each", maxManifests)
+		return nil, api.Errorf(http.StatusConflict, "this host has reached its limit of %d manifests: put more objects into each manifest",
+			maxManifests)
 	}
 	base, err := o.lastBase()
 	if err != nil {
@@ -198,7 +199,7 @@ func (r Request) checkPreconditions(current parsedManifest) error {
 	ifMatchFails := r.IfMatch != "" && !current.matchesETags(r.IfMatch)
 	ifNoneMatchFails := current.matchesETags(r.IfNoneMatch)
 	if ifMatchFails || ifNoneMatchFails {
-		return api.Errorf(http.StatusPreconditionFailed, "%s is at version %s, by %s, so nothing is changed: read it again",
+		return api.Errorf(http.StatusPreconditionFailed, "%s is now at version %s, written by %s, so nothing is changed: read it again",
 			r.Name, current.ETag(), current.By)
 	}
 	return nil

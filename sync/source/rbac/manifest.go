@@ -43,13 +43,13 @@ func describeRole(suffix string) string {
 	case readRole:
 		return "What is served, in all namespaces."
 	case optionalRole:
-		return "Without this role headgate still serves, but cannot do what its rules are for."
+		return "This role is optional: without it, headgate still serves traffic, but lacks the features named below."
 	case secretsRole:
 		return "The Secrets of all namespaces. To allow those of some namespaces only: headgate bootstrap --secrets granted"
 	case statusRole:
 		return "What is written back. A spec is never written."
 	case leaseRole:
-		return "Who writes, where several hosts serve one cluster (status.leaseNamespace, status.leaseName)."
+		return "Elects the host that writes status, if several hosts serve one cluster (status.leaseNamespace, status.leaseName)."
 	case acmeRole:
 		return "The only Secrets that headgate writes (acme.secretNamespace)."
 	case apiServersRole:

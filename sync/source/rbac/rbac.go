@@ -201,7 +201,7 @@ func (o Options) watchRule(kind snapshot.Kind) Rule {
 	case kind.Name == "Ingress" && o.WritesStatus:
 		// Before a stopping headgate removes its addresses from an Ingress's status, it reads the Ingress again. That needs "get".
 		r.Verbs = []string{"get", "list", "watch"}
-		r.Why += " get: publish.clearOnStop looks again before it takes the addresses out."
+		r.Why += " get: publish.clearOnStop reads the Ingress again before it removes the addresses."
 	case !kind.Namespaced && len(o.Namespaces) > 0:
 		// If headgate is limited to some namespaces, the namespaced kinds go into perNamespaceRole instead of readRole. A Role cannot cover
 		// cluster-scoped kinds, so they need a ClusterRole of their own.
@@ -312,7 +312,7 @@ func leaseRules(o Options) []Rule {
 			Namespace: o.LeaseNamespace, Group: "coordination.k8s.io", Resource: "leases", Verbs: []string{"create"}, roleSuffix: leaseRole,
 		},
 		{
-			Why:       "Holding it, and giving it back. On it stands which Ingresses without a class are served.",
+			Why:       "Renewing and releasing that Lease. It also records which Ingresses without a class are served.",
 			Namespace: o.LeaseNamespace, Group: "coordination.k8s.io", Resource: "leases", Names: []string{o.LeaseName},
 			Verbs: []string{"get", "update"}, roleSuffix: leaseRole,
 		},

@@ -106,7 +106,7 @@ func (r *relay) initState(c Config) (err error) {
 		}
 	case len(c.InheritedSockets) > 0:
 		if err := r.resumeAfterRestart(c.Dir, c.InheritedSockets); err != nil {
-			return fmt.Errorf("take over from the previous process (the next start does without its connections): %w", err)
+			return fmt.Errorf("take over from the previous process (the next start will not take over its connections): %w", err)
 		}
 		r.loadStoredTable(c.TableFile)
 	default:

@@ -254,8 +254,9 @@ func collectStreamErrors(want *desiredTable, status relay.Status, syncErr error)
 		}
 	}
 	for _, key := range want.dropped {
-		streamErrors[key] = fmt.Sprintf("the streams of namespace %s have too many endpoints, source ranges, hostnames and certificates "+
-			"(together at most %d, where a stream counts as %d, and %d bytes of the last two as 1); remove some",
+		streamErrors[key] = fmt.Sprintf("the streams of namespace %s have too many endpoints, source ranges, hostnames and certificates (the "+
+			"limit is %d entries in total; each stream counts as %d entries, and every %d bytes of hostnames and certificates count as 1); "+
+			"remove some",
 			key.Namespace, maxEntries, entriesPerStream, bytesPerEntry)
 	}
 	return streamErrors

@@ -56,7 +56,7 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 		{
 			name:    "only files with the suffix count",
 			written: files{"http/a.conf": site, "server/b.conf": header, "http/a.conf~": "x", "http/.#a.conf": "x", "c.conf": ""}, want: good,
-			refused: []string{"c.conf: it is in no context; move it to one of the folders main, http, server and location"},
+			refused: []string{"c.conf: it is not in the folder of an nginx context; move it to one of the folders main, http, server and location"},
 		},
 		// http/a.conf is deleted, but server/b.conf still uses its variable $site.
 		{

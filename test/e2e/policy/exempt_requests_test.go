@@ -62,7 +62,7 @@ func TestARewriteDoesNotWidenAnException(t *testing.T) {
 		}
 	}
 	expectOutputContains(t, s.Output("explain", fixedTarget+"/healthz"), "does not apply, because the path is rewritten to /graphql")
-	expectOutputContains(t, s.Output("explain", addsPrefix+"/healthz"), "lifts its checks", "/app/healthz")
+	expectOutputContains(t, s.Output("explain", addsPrefix+"/healthz"), "exempts the request", "/app/healthz")
 }
 
 // Error pages and mirrors send extra requests. For an unauthenticated client, those must not go to the protected backend "web". The

@@ -21,7 +21,7 @@ end
 
 local function build_request(endpoint, r, options)
     if not endpoint then
-        return nil, "the provider has no such endpoint that may be used"
+        return nil, "the provider has no usable endpoint of this kind"
     end
     local upstream = r:upstream(endpoint.to.upstream)
     if not upstream then

@@ -130,7 +130,7 @@ function _M.new(pdk)
             names_match = is_same_host(pdk.builtin.session_name() or "", host)
         end
         if not names_match then
-            r:note("a host with client certificates must also be the name in the TLS handshake")
+            r:note("this hostname uses client certificates, so the client must also send it as the TLS server name (SNI)")
             return r:answer(MISDIRECTED, "misdirected")
         end
         return enforce_verify_result(conf, r, get("ssl_client_verify") or "NONE")

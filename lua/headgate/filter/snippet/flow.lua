@@ -176,7 +176,7 @@ function _M.run_program(conf, r)
             return responded
         end
     end
-    r:note("the rewrites go round in a circle")
+    r:note("the rewrites form a loop")
     return r:answer(SERVER_ERROR, "loop-detected")
 end
 

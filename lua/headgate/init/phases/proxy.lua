@@ -153,8 +153,8 @@ end
 function _M.limit_buffering()
     local is_supported = response_buffering.limit_file(reserve_response, core.variables.get_integer)
     if not is_supported then
-        core.report:failed("nginx/buffering", "this build of nginx has other structures than "
-            .. "headgate knows, so buffered responses can exceed proxy.bodySpace: upgrade headgate")
+        core.report:failed("nginx/buffering", "the internal structures of this nginx build differ from those that headgate expects, "
+            .. "so buffered responses can exceed proxy.bodySpace: upgrade headgate")
     end
 end
 

@@ -24,7 +24,7 @@ local NONE = {}
 -- No rule's path contains this byte. So only a rule for all paths, such as the prefix "/", matches UNLISTED_PATH.
 local UNUSED_BYTE = "\1"
 local UNLISTED_PATH = "/" .. UNUSED_BYTE
-local CANNOT_EXAMINE_REASON = "the path has too many readings, or a regular expression cannot be run on one, "
+local CANNOT_EXAMINE_REASON = "the path can be interpreted in too many ways, or a regular expression cannot be run on one of them, "
     .. "and other paths of the host have checks that this route lacks"
 
 --- The result has the host's distinct sets of checks as its keys, and is NONE if no route has a check.

@@ -118,7 +118,7 @@ function _M.new(provider_client)
         end
         local user_changed = expected.claims and token_claims.sub ~= expected.claims.sub
         if type(token_claims.sub) ~= "string" or user_changed then
-            return nil, { why = "the ID token names no user, or another one than before" }
+            return nil, { why = "the ID token names no user, or a different user than before" }
         end
         local claims = {}
         for name, value in pairs(token_claims) do
