@@ -1,5 +1,5 @@
 // Command report implements `make bench-report`. It runs the benchmarks in plan.go on one machine and one commit.
-// From their results, it generates docs/performance.md, its chart, docs/development/budgets.md, and the table in README.md.
+// From their results, it generates docs/performance.md, its chart, two pages of docs/development, and the table in README.md.
 //
 // Each result is saved as soon as its benchmark ends, so an interrupted run can be resumed. The results of a complete run are
 // committed as results.json. After a template has been edited, `make generate` regenerates the pages from that file.

@@ -31,7 +31,7 @@ func currentOrigin(ctx context.Context) (origin, error) {
 	// Ignore the files that this command generates, so that a single benchmark can be repeated after a complete run.
 	// In a Git pathspec, the prefix ":!" excludes a path.
 	changes, err := outputOf(ctx, "git", "status", "--porcelain", "--",
-		":!"+pageFile, ":!"+budgetFile, ":!"+chartFile, ":!"+readmeFile, ":!bench/report")
+		":!"+pageFile, ":!"+methodFile, ":!"+budgetFile, ":!"+chartFile, ":!"+readmeFile, ":!bench/report")
 	if err != nil {
 		return origin{}, err
 	}

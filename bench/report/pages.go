@@ -13,6 +13,7 @@ import (
 // The paths are relative to the root of the repository.
 const (
 	pageFile   = "docs/performance.md"
+	methodFile = "docs/development/measurements.md"
 	budgetFile = "docs/development/budgets.md"
 	chartFile  = "docs/images/performance.svg"
 	readmeFile = "README.md"
@@ -58,7 +59,8 @@ func renderPages(all results, readme string) (map[string]string, error) {
 	}
 	files := map[string]string{}
 	templateByPath := map[string]string{
-		pageFile: "page.tmpl", budgetFile: "budgets.tmpl", chartFile: "chart.tmpl", readmeFile: "headlines.tmpl",
+		pageFile: "page.tmpl", methodFile: "measurements.tmpl",
+		budgetFile: "budgets.tmpl", chartFile: "chart.tmpl", readmeFile: "headlines.tmpl",
 	}
 	for path, name := range templateByPath {
 		var text strings.Builder
@@ -85,18 +87,20 @@ func renderPages(all results, readme string) (map[string]string, error) {
 //	{{value "scale.build_ms" | atMost 700 0}}
 func templateFuncs(all results) template.FuncMap {
 	return template.FuncMap{
-		"value":    all.value,
-		"version":  all.version,
-		"bars":     all.bars,
-		"digits":   formatNumber,
-		"divide":   func(a, b float64) float64 { return a / b },
-		"distance": func(a, b float64) float64 { return math.Abs(a - b) },
-		"min":      math.Min,
-		"max":      math.Max,
-		"named":    all.byName,
-		"inCell":   strings.NewReplacer("|", `\|`).Replace, // escapes text for a cell of a Markdown table
-		"atMost":   atMost,
-		"atLeast":  atLeast,
+		"value":       all.value,
+		"version":     all.version,
+		"bars":        all.bars,
+		"digits":      formatNumber,
+		"rough":       roughly,
+		"toTwentieth": func(ratio float64) string { return formatNumber(2, math.Round(ratio*20)/20) },
+		"divide":      func(a, b float64) float64 { return a / b },
+		"distance":    func(a, b float64) float64 { return math.Abs(a - b) },
+		"min":         math.Min,
+		"max":         math.Max,
+		"named":       all.byName,
+		"inCell":      strings.NewReplacer("|", `\|`).Replace, // escapes text for a cell of a Markdown table
+		"atMost":      atMost,
+		"atLeast":     atLeast,
 	}
 }
 
@@ -118,6 +122,16 @@ func valueAndBudgetCells(value, budget float64, digits int, shortfall float64) s
 		budgetText += ", **missed**"
 	}
 	return valueText + " | " + budgetText
+}
+
+// roughly keeps two significant digits, because a second run changes the third.
+func roughly(value float64) string {
+	if value <= 0 || math.IsNaN(value) {
+		return formatNumber(0, value)
+	}
+	lastDigit := math.Floor(math.Log10(value)) - 1
+	unit := math.Pow(10, lastDigit)
+	return formatNumber(int(max(0, -lastDigit)), math.Round(value/unit)*unit)
 }
 
 func formatNumber(digits int, value float64) string {

@@ -10,7 +10,7 @@ type benchmark struct {
 // plan lists the benchmarks by decreasing importance, because the time limit may cut off the end of the list.
 //
 // The whole run should take at most half an hour on two cores, so most benchmarks use fewer repetitions than their own make targets.
-// templates/page.tmpl mentions these numbers, so update it when you change them.
+// templates/measurements.tmpl mentions these numbers, so update it when you change them.
 func plan() []benchmark {
 	// bench-cpu starts two proxy setups three times, and compares them in pairs of runs. "-latency 0" skips its latency measurement.
 	// -only lists the comparisons to run. A name that ends in "?" is skipped if it cannot run here, for example without Caddy.
@@ -23,6 +23,7 @@ func plan() []benchmark {
 		{"vip", vip + "-keepalived=false -repeats 3 -events 'planned_stop|link_down|silent_cut|proxy_dead|proxy_hung'"},
 		{"keepalived", vip + "-repeats 0 -rivals 1 -events 'planned_stop|link_down|proxy_dead'"},
 		{"owner", vip + "-fault-repeats 3 -fault-labs 2 -events '^faults/.*/(power_loss|owner_paused_2500ms)$'"},
+		{"busy", vip + "-keep-flows 20s -events '^busy/.*/owner_(paused_2500ms|isolated)'"},
 		{"storm", "bin/bench-cpu -scenario failover-storm -pairs 2"},
 		{"tail", "bin/bench-cpu -scenario tail-latency -pairs 5"},
 		{"scrape", "bin/bench-cpu -scenario scrape -pairs 3"},

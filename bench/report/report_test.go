@@ -85,7 +85,7 @@ func TestPageListsBenchmarksSkippedByTheTimeLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	// "site" and "vip" are the first two benchmarks of the real plan.
-	for _, path := range []string{pageFile, budgetFile} {
+	for _, path := range []string{pageFile, methodFile, budgetFile} {
 		if page := files[path]; !strings.Contains(page, "left out these benchmarks: site, vip,") || strings.Contains(page, "NaN") {
 			t.Errorf("%s is\n%s", path, page)
 		}
@@ -117,6 +117,14 @@ func TestOnlyAMissingPeerGetsAWarning(t *testing.T) {
 }
 
 // NaN stands for a value that was not measured.
+func TestRoughFiguresHaveTwoDigits(t *testing.T) {
+	for value, want := range map[float64]string{0: "0", 1.324: "1.3", 6: "6.0", 151: "150", 3384: "3,400"} {
+		if got := roughly(value); got != want {
+			t.Errorf("%v is shown as %s, want %s", value, got, want)
+		}
+	}
+}
+
 func TestMissedBudgetsAreMarked(t *testing.T) {
 	for want, got := range map[string]string{
 		"1.10 | 1.10":              atMost(1.10, 2, 1.10),
@@ -181,8 +189,8 @@ func TestThePageNamesResultsThatWereKept(t *testing.T) {
 	}
 	files, err := renderPages(all, readmeStart+readmeEnd)
 	// The page must show the current commit, the kept benchmark with its own commit, and that benchmark's number of requests.
-	for _, want := range []string{"commit `abc`", "kept from an earlier commit", "| rollout | `older` |", "777"} {
-		if !strings.Contains(files[pageFile], want) {
+	for _, want := range []string{"commit `abc`", "kept from an earlier commit", "| rollout, kept from `older` |", "777"} {
+		if !strings.Contains(files[methodFile], want) {
 			t.Errorf("the page lacks %q (%v)", want, err)
 		}
 	}
