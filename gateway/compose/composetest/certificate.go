@@ -3,9 +3,9 @@ package composetest
 import (
 	"crypto/ed25519"
 	"crypto/sha256"
-	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/pem"
 	"fmt"
 	"math/big"
 	"time"
@@ -13,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/test/kit/testcert"
 )
 
 // CertificateSpec describes a TLS Secret that is generated when the test runs, so that no private key is committed. The result is
@@ -50,16 +49,16 @@ func Certificate(spec CertificateSpec) *snapshot.Secret {
 		NotBefore: parseTimeOr(spec.NotBefore, Now().AddDate(0, -1, 0)),
 		NotAfter:  parseTimeOr(spec.NotAfter, Now().AddDate(0, 2, 0)),
 	}
-	issuer := &tls.Certificate{Leaf: ca, PrivateKey: caKey}
-	caDER, leafDER := testcert.SignPublicKey(issuer, caKey.Public(), ca), testcert.SignPublicKey(issuer, key.Public(), leaf)
-	chain := append(testcert.PEM("CERTIFICATE", leafDER), testcert.PEM("CERTIFICATE", caDER)...)
+	caDER := signCertificate(ca, ca, caKey.Public(), caKey)
+	leafDER := signCertificate(leaf, ca, key.Public(), caKey)
+	chain := append(encodePEM("CERTIFICATE", leafDER), encodePEM("CERTIFICATE", caDER)...)
 	s := &snapshot.Secret{
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: spec.Namespace, Name: spec.Name}, UID: string(spec.UID)},
 		Type: "kubernetes.io/tls",
-		Data: snapshot.SecretData{"tls.crt": chain, "tls.key": testcert.PEM("PRIVATE KEY", pkcs8(key))},
+		Data: snapshot.SecretData{"tls.crt": chain, "tls.key": encodePEM("PRIVATE KEY", pkcs8(key))},
 	}
 	breakSecret(s, spec.Fault, seed, leafDER, caDER)
-	addCA(s, spec.CA, testcert.PEM("CERTIFICATE", caDER))
+	addCA(s, spec.CA, encodePEM("CERTIFICATE", caDER))
 	return s
 }
 
@@ -71,13 +70,13 @@ func breakSecret(s *snapshot.Secret, fault, seed string, leafDER, caDER []byte) 
 	case "no-key":
 		delete(s.Data, "tls.key")
 	case "other-key":
-		s.Data["tls.key"] = testcert.PEM("PRIVATE KEY", pkcs8(keyFromSeed("other "+seed)))
+		s.Data["tls.key"] = encodePEM("PRIVATE KEY", pkcs8(keyFromSeed("other "+seed)))
 	case "garbage":
-		s.Data["tls.crt"] = testcert.PEM("CERTIFICATE", []byte("no certificate"))
+		s.Data["tls.crt"] = encodePEM("CERTIFICATE", []byte("no certificate"))
 	case "encrypted":
-		s.Data["tls.key"] = testcert.PEM("ENCRYPTED PRIVATE KEY", []byte("no key"))
+		s.Data["tls.key"] = encodePEM("ENCRYPTED PRIVATE KEY", []byte("no key"))
 	case "leaf-last":
-		s.Data["tls.crt"] = append(testcert.PEM("CERTIFICATE", caDER), testcert.PEM("CERTIFICATE", leafDER)...)
+		s.Data["tls.crt"] = append(encodePEM("CERTIFICATE", caDER), encodePEM("CERTIFICATE", leafDER)...)
 	case "too-long":
 		s.Data["tls.crt"] = append(s.Data["tls.crt"], make([]byte, 200<<10)...)
 	default:
@@ -94,7 +93,7 @@ func addCA(s *snapshot.Secret, mode string, ca []byte) {
 		s.Type = "Opaque"
 		s.Data = snapshot.SecretData{"ca.crt": ca}
 	case "garbage":
-		s.Data["ca.crt"] = testcert.PEM("CERTIFICATE", []byte("no certificate"))
+		s.Data["ca.crt"] = encodePEM("CERTIFICATE", []byte("no certificate"))
 	default:
 		panic(fmt.Sprintf("unknown ca %q of a TestCertificate", mode))
 	}
@@ -105,12 +104,24 @@ func keyFromSeed(seed string) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(sum[:])
 }
 
+func signCertificate(template, parent *x509.Certificate, public, signer any) []byte {
+	der, err := x509.CreateCertificate(nil, template, parent, public, signer) // Ed25519 needs no source of randomness.
+	if err != nil {
+		panic(fmt.Sprintf("making a test certificate: %v", err))
+	}
+	return der
+}
+
 func pkcs8(key any) []byte {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		panic(fmt.Sprintf("encoding a test key: %v", err))
 	}
 	return der
+}
+
+func encodePEM(kind string, der []byte) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
 func parseTimeOr(text string, fallback time.Time) time.Time {
