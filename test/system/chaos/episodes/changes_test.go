@@ -22,6 +22,9 @@ func (l *lab) createFirstObjects() {
 	l.put(internalClass(), &object{})
 	for _, ns := range namespaces() {
 		l.cluster.Apply(l.t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+ns+"}")
+		certificate, encode := testcert.Issue(nil, ns, "web."+ns+".test"), base64.StdEncoding.EncodeToString
+		l.cluster.Apply(l.t, manifest("v1", key{"Secret", ns, "web"}, "", "type: kubernetes.io/tls\ndata: {tls.crt: %s, tls.key: %s}",
+			encode(testcert.CertificatePEM(certificate)), encode(testcert.KeyPEM(certificate))))
 		for _, app := range []string{"shop", "blog"} {
 			l.cluster.Apply(l.t, manifest("v1", key{"Service", ns, app}, "",
 				"spec: {ports: [{name: http, port: 80}, {name: https, port: 443}]}"))
@@ -41,6 +44,8 @@ func (l *lab) createFirstObjects() {
 	l.put(gatewayOf(steady), &object{})
 	l.put(routeOf(steady), &object{app: "shop"})
 	l.put(balancerOf(steady), &object{port: 7000})
+	l.rollOut(steady, busyApp, 2)
+	l.cluster.Apply(l.t, render(key{"Service", steady, busyApp}, &object{port: l.busyAddress().Port(), wants: l.busyAddress().Addr()}))
 	for _, k := range append(changingKeys("a"), changingKeys("b")...) {
 		if o := l.drawObject(k); l.random.IntN(3) > 0 {
 			l.put(k, o)
@@ -138,7 +143,8 @@ func (l *lab) rollOut(ns, app string, count int) {
 		}
 		l.cluster.Apply(l.t, manifest("discovery.k8s.io/v1", key{"EndpointSlice", ns, app + "-" + strings.ToLower(family)},
 			"labels: {kubernetes.io/service-name: "+app+"}",
-			"addressType: %s\nports: [{name: http, port: 8080}, {name: https, port: 8443}]\nendpoints: [%s]", family, strings.Join(endpoints, ", ")))
+			"addressType: %s\nports: [{name: http, port: 8080}, {name: https, port: 8443}, {name: udp, port: 8080, protocol: UDP}]\nendpoints: [%s]",
+			family, strings.Join(endpoints, ", ")))
 	}
 }
 
@@ -157,7 +163,8 @@ func render(k key, o *object) string {
 		class, path := map[bool]string{false: "headgate", true: "internal"}[o.isInternal], strings.TrimSuffix("/"+k.name, "root")
 		return manifest("networking.k8s.io/v1", k, annotations(k, o), `spec:
   ingressClassName: %s
-  rules: [{host: web.%s.test, http: {paths: [{path: %s, pathType: Prefix, backend: {service: {name: %q, port: {number: 80}}}}]}}]`,
+  tls: [{hosts: [web.%[2]s.test], secretName: web}]
+  rules: [{host: web.%[2]s.test, http: {paths: [{path: %s, pathType: Prefix, backend: {service: {name: %q, port: {number: 80}}}}]}}]`,
 			class, k.namespace, path, o.app)
 	case "HTTPRoute":
 		port := map[bool]int{false: 80, true: 443}[k.namespace == steady]
@@ -179,7 +186,8 @@ func render(k key, o *object) string {
 			addresses = fmt.Sprintf("loadBalancerIP: %q", o.wants)
 		}
 		return manifest("v1", k, annotations(k, o),
-			"spec: {type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, ports: [{name: http, port: %d}], %s}", o.port, addresses)
+			"spec: {type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, %s,\n"+
+				"  ports: [{name: http, port: %[2]d}, {name: udp, port: %[2]d, protocol: UDP}]}", addresses, o.port)
 	case "Secret":
 		hash := sha1.Sum([]byte(o.password))
 		encode := base64.StdEncoding.EncodeToString
@@ -202,6 +210,9 @@ func annotations(k key, o *object) string {
 		all[nginx+"whitelist-source-range"] = "203.0.113.0/24"
 	case byPolicy:
 		all["headgate.io/policies"] = policyOf(k.namespace).name
+	}
+	if k.kind == "Ingress" {
+		all[nginx+"ssl-redirect"] = "false"
 	}
 	if o.needsReload {
 		all[nginx+"proxy-buffer-size"] = "32k"

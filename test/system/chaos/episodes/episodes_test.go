@@ -3,6 +3,8 @@
 // An episode has three parts: 20 s of changes and faults, the end of all faults, and a wait until the group has settled. Clients send
 // requests throughout, and a small model of the objects judges their answers. State carries over from one episode to the next.
 //
+// With ARP, each such episode is followed by one with a single short fault, which must cost no connection.
+//
 // A seed fixes the steps and their planned times, but not the timing of the processes. So a failed episode saves what happened.
 package episodes
 
@@ -12,12 +14,15 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"headgate/internal/retry"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"
 	"headgate/test/kit/seed"
@@ -38,17 +43,24 @@ const (
 func TestMain(m *testing.M) { apiserver.Main(m, product.Headgate) }
 
 func TestEpisodes(t *testing.T) {
+	// The hosts' processes end only in the cleanups, which the default action of these signals would skip.
+	interrupted, stopListening := signal.NotifyContext(t.Context(), syscall.SIGINT, syscall.SIGTERM)
+	t.Cleanup(stopListening)
 	first := seed.Of(t)
 	for labSeed := first; labSeed < first+uint64(*labCount); labSeed++ {
-		kind := labKind{usesBGP: labSeed%2 == 0, hosts: 2 + int(labSeed/2%2)}
+		kind := labKind{usesBGP: labSeed%2 == 0, hosts: 2 + int(labSeed/2%2), isLarge: labSeed%3 != 0}
 		t.Run(fmt.Sprintf("seed %d, %s", labSeed, kind), func(t *testing.T) {
 			t.Parallel()
-			l := newLab(t, kind, rand.New(rand.NewPCG(labSeed, 0)))
-			l.runEpisode("setup", nil)
+			l := newLab(interrupted, t, kind, rand.New(rand.NewPCG(labSeed, 0)))
+			l.runEpisode("setup", nil, nil)
 			for n := range *episodeCount {
 				l.model.forgetHistory()
 				l.pods.freeRetired()
-				l.runEpisode(fmt.Sprint("episode ", n+1), l.planEpisode())
+				l.runEpisode(fmt.Sprint("episode ", n+1), l.planEpisode(), nil)
+				if !kind.usesBGP {
+					l.model.forgetHistory()
+					l.runShortFault(n + 1)
+				}
 			}
 		})
 	}
@@ -71,24 +83,27 @@ func (l *lab) planEpisode() (steps []step) {
 	return steps
 }
 
-func (l *lab) runEpisode(name string, steps []step) {
+// judgeSessions is an additional check, or nil.
+func (l *lab) runEpisode(name string, steps []step, judgeSessions func([]session)) {
 	l.journal, l.violations = nil, nil
 	began := time.Now()
 	clients := l.startClients()
+	defer clients.stop()
 	hasPassed := false
 	defer func() { // also after a t.Fatal
-		if !hasPassed {
+		if !hasPassed && l.interrupted.Err() == nil {
 			l.t.Errorf("%s has failed; see %s\n%s", name, l.saveEvidence(clients.stop()), strings.Join(l.violations, "\n"))
 		}
 	}()
 	for _, s := range steps {
-		time.Sleep(time.Until(began.Add(s.at))) // The seed has planned the time.
+		l.sleep(time.Until(began.Add(s.at))) // The seed has planned the time.
 		s.run()
 		l.checkAddresses()
 	}
 	faultsEnded := time.Now()
 	l.note("all faults have ended")
 	l.awaitSettled()
+	settledIn := time.Since(faultsEnded)
 	answers := clients.stop()
 	for _, h := range l.hosts {
 		h.checkForCrashes()
@@ -97,8 +112,18 @@ func (l *lab) runEpisode(name string, steps []step) {
 		l.t.FailNow()
 	}
 	l.judge(answers)
+	if judgeSessions != nil {
+		judgeSessions(clients.sessions)
+	}
+	l.judgeApplications(clients.sessions)
 	if hasPassed = len(l.violations) == 0; hasPassed {
-		l.t.Logf("%s has passed: %d answers, settled in %v", name, len(answers), time.Since(faultsEnded).Round(time.Second))
+		l.t.Logf("%s has passed: %d answers, %d sessions, settled in %v", name, len(answers), len(clients.sessions), settledIn.Round(time.Second))
+	}
+}
+
+func (l *lab) sleep(d time.Duration) {
+	if l.interrupted.Err() != nil || !retry.Sleep(l.interrupted, d) {
+		l.t.Fatal("interrupted")
 	}
 }
 

@@ -88,10 +88,21 @@ func (h *host) processFaults(length time.Duration) []fault {
 		{"kill", 2, nginx, send("nginx: ", syscall.SIGKILL), nothing, 0},
 		{"pause the workers", 2, nginx, send("nginx: worker", syscall.SIGSTOP), send("nginx: worker", syscall.SIGCONT), length / 2},
 		{"kill the stream process", 2, nginx, send("\x00stream\x00run", syscall.SIGKILL), nothing, 0},
-		{"pause", 3, whole, func() { cut(); h.signal("", syscall.SIGSTOP) }, func() { h.signal("", syscall.SIGCONT); heal() }, length},
+		{"pause", 3, whole, h.pause, h.resume, length},
 		{"power cut", 4, whole, func() { cut(); h.powerOff() }, func() { heal(); h.boot() }, length / 2},
 		{"reload", 2, slices.Concat(daemon, nginx), reconfigure, nothing, 0},
 	}
+}
+
+// The kernel of a paused machine responds to nothing either.
+func (h *host) pause() {
+	h.onLink(h.lab.network.LAN.Cut)()
+	h.signal("", syscall.SIGSTOP)
+}
+
+func (h *host) resume() {
+	h.signal("", syscall.SIGCONT)
+	h.onLink(h.lab.network.LAN.Heal)()
 }
 
 func (h *host) onLink(act func(testing.TB, *netns.Namespace, string)) func() {

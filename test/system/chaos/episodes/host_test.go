@@ -55,15 +55,14 @@ func (h *host) configure() {
 stateDir: %s
 runtimeDir: %s
 proxy: {mode: managed, workerProcesses: 1, workerConnections: %d}
-listeners: {https: []}
 dns: {servers: [127.0.0.1]}
 gossip: {host: %s, members: %s, keyFile: %s}
 vip: {interface: eth0, addresses: %s}
 publish: {addresses: %s}
 ingressClasses: [{name: internal, addresses: %s}]
-loadBalancer: {pools: [{name: lab, addresses: ["%s-%s", "%s-%s"]}]}
+loadBalancer: {pools: [{name: lab, addresses: ["%s-%s", "%s-%s"]}, {name: busy, addresses: [%s], autoAssign: false}]}
 `, h.path("kubeconfig"), h.path("state"), h.path("run"), h.connections, h.Name, asJSON(members), h.KeyFile,
-		asJSON(append(public, internal...)), asJSON(public), asJSON(internal), first[0], last[0], first[1], last[1])
+		asJSON(append(public, internal...)), asJSON(public), asJSON(internal), first[0], last[0], first[1], last[1], l.busyAddress().Addr())
 	if l.usesBGP {
 		settings += fmt.Sprintf("bgp: {asn: %d, peers: [{address: %s, asn: %d}], advertisements: [{from: all}]}\n",
 			viplab.HostASN, viplab.Address4(254), viplab.RouterASN)
@@ -79,6 +78,10 @@ func asJSON(value any) string {
 func (h *host) boot() {
 	shell(h.lab.t, h.Namespace, "ip route replace %s via %s; ip route replace %s via %s",
 		podNetwork4, viplab.Address4(nodeNumber), podNetwork6, viplab.Address6(nodeNumber))
+	if !h.lab.usesBGP {
+		shell(h.lab.t, h.Namespace, "ip route replace %s via %s", clientNetwork,
+			h.lab.network.Client.Addresses(h.lab.t, viplab.Interface)[0].Addr())
+	}
 	h.startVIP()
 	h.startDaemon()
 }

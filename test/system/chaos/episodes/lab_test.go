@@ -1,6 +1,7 @@
 package episodes
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -19,13 +20,19 @@ import (
 type labKind struct {
 	usesBGP bool
 	hosts   int
+	// isLarge makes the hosts list their objects in pages, as from a large cluster whose API server does not stream lists.
+	isLarge bool
 }
 
 func (k labKind) String() string {
+	text := fmt.Sprint("ARP, hosts ", k.hosts)
 	if k.usesBGP {
-		return fmt.Sprint("BGP, hosts ", k.hosts)
+		text = fmt.Sprint("BGP, hosts ", k.hosts)
 	}
-	return fmt.Sprint("ARP, hosts ", k.hosts)
+	if k.isLarge {
+		text += ", paged lists"
+	}
+	return text
 }
 
 // The last part of each address. The pool is small, so that its addresses are soon reused.
@@ -35,6 +42,7 @@ const (
 	internalVIPNumber = 101
 	firstPoolNumber   = 120
 	poolSize          = 8
+	busyNumber        = 140
 )
 
 // shared returns the IPv4 and the IPv6 address with that number. With BGP, they lie outside the hosts' subnet.
@@ -51,23 +59,33 @@ type lab struct {
 	t      *testing.T
 	random *rand.Rand
 
-	network *viplab.Lab
-	node    *netns.Namespace // runs the pods, and the front of the API server
-	hosts   []*host
-	cluster *apiserver.Cluster
-	objects dynamic.Interface
-	api     *apiFront
-	pods    *pods
-	model   *model
+	interrupted context.Context //nolint:containedctx // It belongs to the whole test, as t does.
+	network     *viplab.Lab
+	node        *netns.Namespace // runs the pods, and the front of the API server
+	hosts       []*host
+	cluster     *apiserver.Cluster
+	objects     dynamic.Interface
+	api         *apiFront
+	pods        *pods
+	model       *model
+	moves       *viplab.AddressWatcher
+	// oldUDPFlows have one socket for each address of the steady Service, which stays open across rollouts and episodes.
+	oldUDPFlows map[netip.Addr]*connection
 
 	faulty              map[string]bool // the parts that have a fault at the moment
 	journal, violations []string
 }
 
-func newLab(t *testing.T, kind labKind, random *rand.Rand) *lab {
+func newLab(interrupted context.Context, t *testing.T, kind labKind, random *rand.Rand) *lab {
 	needs.OrSkip(t, needs.Programs("nft", "bird"))
 	l := &lab{labKind: kind, t: t, random: random, model: newModel(), faulty: map[string]bool{}}
-	l.cluster = apiserver.Start(t, apiserver.WithDualStack())
+	l.interrupted, l.oldUDPFlows = interrupted, map[netip.Addr]*connection{}
+	l.sleep(0)
+	options := []apiserver.Option{apiserver.WithDualStack()}
+	if kind.isLarge {
+		options = append(options, apiserver.WithoutStreamingLists())
+	}
+	l.cluster = apiserver.Start(t, options...)
 	l.objects = dynamic.NewForConfigOrDie(l.cluster.Config())
 	l.cluster.InstallGatewayAPI(t, apiserver.Experimental16, "gatewayclasses", "gateways", "httproutes", "backendtlspolicies")
 
@@ -78,6 +96,9 @@ func newLab(t *testing.T, kind labKind, random *rand.Rand) *lab {
 	l.network = viplab.New(t, config)
 	if kind.usesBGP {
 		l.network.Router.Start(t)
+	} else {
+		shell(t, l.network.Client, "ip link set lo up; ip route add local %s dev lo", clientNetwork)
+		l.moves = l.network.Watch(t)
 	}
 	l.node = l.network.Join(t, nodeNumber)
 	l.pods = startPods(t, l.node)
@@ -91,6 +112,9 @@ func newLab(t *testing.T, kind labKind, random *rand.Rand) *lab {
 	l.cluster.Apply(t, string(roles))
 	kubeconfig := l.api.kubeconfig(t, l.cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
 	l.createFirstObjects()
+	if kind.isLarge {
+		l.cluster.FillPagesOfRoutesAndPods(t, "default")
+	}
 	for _, h := range l.hosts {
 		product.Replace(t, h.path("kubeconfig"), kubeconfig)
 		h.boot()

@@ -124,6 +124,8 @@ const (
 	unauthorized = "401"
 	forbidden    = "403"
 	closed       = "closed" // 500 or 503
+	// wrongCertificate is never allowed.
+	wrongCertificate = "a wrong certificate"
 )
 
 // view returns one version of each object.
@@ -154,7 +156,7 @@ func poolOutcome(v view, r request, owner key) string {
 		return noAnswer
 	case owner.kind == "Service" && port == o.port:
 		return owner.namespace + "/" + owner.name
-	case owner.kind == "Service" || (port != 80 && (port != extraGatewayPort || !o.needsReload)):
+	case owner.kind == "Service" || r.isUDP || (port != 80 && (port != extraGatewayPort || !o.needsReload)):
 		return noAnswer
 	}
 	if route := v(routeOf(owner.namespace)); route != nil && r.site == "route" && r.namespace == owner.namespace {
@@ -239,7 +241,7 @@ func (m *model) allowedOutcomes(r request) []string {
 	} else {
 		for _, owner := range m.possibleOwners(r.address.Addr()) {
 			allowed = append(allowed, m.possibleOutcomes(func(v view) string { return poolOutcome(v, r, owner) })...)
-			if owner.kind == "Gateway" && len(m.history(owner)) > 1 { // nginx may still or already have the port, but not the listener.
+			if owner.kind == "Gateway" && !r.isUDP && len(m.history(owner)) > 1 { // nginx may still or already have the port, but not the listener.
 				allowed = append(allowed, notFound)
 			}
 		}

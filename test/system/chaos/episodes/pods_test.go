@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 	"headgate/test/kit/testcert"
 )
 
@@ -26,7 +27,11 @@ const (
 // pods answers with the name of an application, such as "a/shop", on the addresses of that application's pods. A pod is known by the last
 // byte of its addresses. A retired pod answers until the episode ends, because a stale host may still use it.
 type pods struct {
-	ca *tls.Certificate
+	t    *testing.T
+	node *netns.Namespace
+	ca   *tls.Certificate
+	// hasUDPSocket marks the pods that have ever existed. A socket on the wildcard address would answer from the node's address.
+	hasUDPSocket [256]bool
 
 	mu      sync.Mutex // guards the fields below
 	apps    map[byte]string
@@ -38,7 +43,7 @@ func podAddresses(pod byte) []netip.Addr {
 }
 
 func startPods(t *testing.T, node *netns.Namespace) *pods {
-	p := &pods{ca: testcert.Issue(nil, "pods"), apps: map[byte]string{}, retired: map[byte]bool{}}
+	p := &pods{t: t, node: node, ca: testcert.Issue(nil, "pods"), apps: map[byte]string{}, retired: map[byte]bool{}}
 	shell(t, node, "ip route add local %s dev lo; ip route add local %s dev lo", podNetwork4, podNetwork6)
 	node.Sysctl(t, "net/ipv6/ip_nonlocal_bind", "1") // Otherwise IPv6 cannot answer from the address of a local route.
 	serve(t, node, ":8080", p, nil)
@@ -48,8 +53,33 @@ func startPods(t *testing.T, node *netns.Namespace) *pods {
 
 func (p *pods) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ip := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr).IP
+	_, _ = io.WriteString(w, p.answerOf(ip[len(ip)-1]))
+}
+
+func (p *pods) serveUDP(pod byte) {
+	for _, ip := range podAddresses(pod) {
+		var socket *net.UDPConn
+		product.Must(p.t, p.node.Do(func() (err error) {
+			socket, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, 8080)))
+			return err
+		}))
+		p.t.Cleanup(func() { _ = socket.Close() })
+		go func() {
+			tag := make([]byte, udpTagBytes)
+			for {
+				_, client, err := socket.ReadFromUDPAddrPort(tag)
+				if err != nil {
+					return
+				}
+				_, _ = socket.WriteToUDPAddrPort(append(tag, p.answerOf(pod)...), client) // The client notices a loss.
+			}
+		}()
+	}
+}
+
+func (p *pods) answerOf(pod byte) string {
 	p.mu.Lock()
-	app, isRetired := p.apps[ip[len(ip)-1]], p.retired[ip[len(ip)-1]]
+	app, isRetired := p.apps[pod], p.retired[pod]
 	p.mu.Unlock()
 	if isRetired {
 		app += retiredMark
@@ -57,7 +87,7 @@ func (p *pods) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if app == "" {
 		app = "a pod that does not exist"
 	}
-	_, _ = io.WriteString(w, app)
+	return app
 }
 
 // replace retires the pods of an application, and starts count new ones on the lowest free addresses.
@@ -73,6 +103,10 @@ func (p *pods) replace(app string, count int) (started []byte) {
 		if p.apps[pod] == "" {
 			p.apps[pod] = app
 			started = append(started, pod)
+			if !p.hasUDPSocket[pod] {
+				p.hasUDPSocket[pod] = true
+				p.serveUDP(pod)
+			}
 		}
 	}
 	return started

@@ -75,7 +75,7 @@ func (l *lab) readAddresses() map[key][]netip.Addr {
 }
 
 func (l *lab) awaitSettled() {
-	for deadline := time.Now().Add(settleTimeout); ; time.Sleep(time.Second) { // Nothing signals that the group has settled.
+	for deadline := time.Now().Add(settleTimeout); ; l.sleep(time.Second) { // Nothing signals that the group has settled.
 		l.checkAddresses()
 		err := l.checkStatuses()
 		if err == nil {
@@ -125,6 +125,23 @@ func (l *lab) checkServed() error {
 			}
 		}
 	}
+	busy := request{address: l.busyAddress(), site: "web", namespace: steady, path: "/"}
+	return errors.Join(l.expect(busy, func(request) string { return steady + "/" + busyApp }), l.checkOldUDPFlows())
+}
+
+// checkOldUDPFlows requires that a flow leaves a removed pod, although its client keeps its port.
+func (l *lab) checkOldUDPFlows() error {
+	owner := balancerOf(steady)
+	for _, ip := range l.model.addresses[owner] {
+		if l.oldUDPFlows[ip] == nil {
+			l.oldUDPFlows[ip] = &connection{client: l.network.Client, timeout: 5 * time.Second}
+			l.t.Cleanup(l.oldUDPFlows[ip].close)
+		}
+		r := request{address: netip.AddrPortFrom(ip, l.model.current(owner).port), isUDP: true}
+		if got, want := l.oldUDPFlows[ip].ask(l.t.Context(), r), poolOutcome(l.model.current, r, owner); got != want {
+			return fmt.Errorf("an old flow to %s got %q, want %q", r, got, want)
+		}
+	}
 	return nil
 }
 
@@ -134,9 +151,11 @@ func (l *lab) checkOwner(owner key) error {
 	}
 	for _, ip := range l.model.addresses[owner] {
 		for _, port := range []uint16{80, 7000, extraGatewayPort} {
-			destination := request{address: netip.AddrPortFrom(ip, port), toPool: true}
-			if err := l.expect(destination, func(r request) string { return poolOutcome(l.model.current, r, owner) }); err != nil {
-				return err
+			for _, isUDP := range []bool{false, true} {
+				destination := request{address: netip.AddrPortFrom(ip, port), toPool: true, isUDP: isUDP}
+				if err := l.expect(destination, func(r request) string { return poolOutcome(l.model.current, r, owner) }); err != nil {
+					return err
+				}
 			}
 		}
 	}
@@ -145,7 +164,7 @@ func (l *lab) checkOwner(owner key) error {
 
 // expect opens several connections, which a router spreads over the hosts.
 func (l *lab) expect(destination request, outcome func(request) string) error {
-	conn := connection{client: l.network.Client, timeout: 5 * time.Second}
+	conn := connection{client: l.network.Client, timeout: 5 * time.Second, isSettled: true}
 	defer conn.close()
 	for i, r := range destination.variants() {
 		want := outcome(r)
