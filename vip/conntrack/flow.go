@@ -22,6 +22,18 @@ const (
 	// Retired, together with Mark and without Active, makes the host offer a flow's packets to the other hosts before it translates them.
 	// The bit is touched only in the entries of closed connections.
 	Retired uint32 = 0x40000000
+
+	// RetiredFlow is the mark of such a flow, masked with AllBits.
+	RetiredFlow = Mark | Retired
+	AllBits     = Mark | Active | Retired
+)
+
+// Without Mark, the other two bits have another meaning. They then describe a connection to a listener on this host.
+const (
+	// Stale is set if the entry has outlived its socket.
+	Stale = Active
+	// Offered is added to Stale once the other hosts have been offered a packet.
+	Offered = Retired
 )
 
 // Key identifies a flow by its addresses before NAT, as the client sees them.
@@ -141,7 +153,7 @@ func decodeFlow(m nfnetlink.Message) Flow {
 			f.TimeoutSeconds = uint32(value.Number())
 		case ctaMark:
 			mark := uint32(value.Number())
-			f.HasHeadgateMark, f.IsRetired = mark&Mark != 0, mark&(Mark|Active|Retired) == Mark|Retired
+			f.HasHeadgateMark, f.IsRetired = mark&Mark != 0, mark&AllBits == RetiredFlow
 		}
 	}
 	return f

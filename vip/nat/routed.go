@@ -119,7 +119,7 @@ func (t *table) writeClassification() {
 	addRule := t.resetChain(&nftables.Chain{Name: classificationChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
-	isRetired := compareFlowMark(conntrack.Mark|conntrack.Active|conntrack.Retired, expr.CmpOpEq, conntrack.Mark|conntrack.Retired)
+	isRetired := compareFlowMark(conntrack.AllBits, expr.CmpOpEq, conntrack.RetiredFlow)
 	addRule(isRetired, setDrainMark(drain.RetiredFlow), returnToCaller)
 	addRule(isServiceFlow(), setDrainMark(localFlow), returnToCaller)
 	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller) // Any other TCP connection stays Unclassified, for the socket lookup.

@@ -11,13 +11,7 @@ import (
 // But an entry outlives its socket by up to two minutes, in which the client may reuse its port on another host. Only the TCP stack knows
 // that the entry is stale, and shows it by responding with a bare RST.
 
-// These are conntrack marks.
-const (
-	// staleFlow needs no bit of its own, because Active otherwise occurs only together with conntrack.Mark.
-	staleFlow = conntrack.Active
-	// offeredFlow is a stale flow of which the other hosts have been offered a packet.
-	offeredFlow = staleFlow | conntrack.Retired
-)
+const offeredFlow = conntrack.Stale | conntrack.Offered
 
 func compareFlowMark(mask uint32, op expr.CmpOp, bits uint32) part {
 	return compare(masked(ct(expr.CtKeyMARK), nativeEndian(mask), nativeEndian(0)), op, nativeEndian(bits)...)
@@ -30,11 +24,11 @@ func (t *table) detectStaleFlows(addOutputRule func(...part)) {
 	fromVIP := inSet(t.loadIP(source, regFirst), drainableSet)
 	fromService := inSet(t.loadServiceKey(source), serviceSet)
 	addOutputRule(tcpFlags(resetFlag|ackFlag, expr.CmpOpEq, resetFlag), fromVIP, fromService, anyBit(ct(expr.CtKeySTATUS), assured),
-		compareFlowMark(offeredFlow, expr.CmpOpNeq, offeredFlow), setFlowMark(offeredFlow, staleFlow), drop())
+		compareFlowMark(offeredFlow, expr.CmpOpNeq, offeredFlow), setFlowMark(offeredFlow, conntrack.Stale), drop())
 }
 
 func (t *table) passStaleFlowsOn(addPreroutingRule func(...part)) {
-	isStale := compareFlowMark(conntrack.Mark|staleFlow, expr.CmpOpEq, staleFlow)
+	isStale := compareFlowMark(conntrack.Mark|conntrack.Stale, expr.CmpOpEq, conntrack.Stale)
 	toVIP := t.destinationIn(drainableSet)
 	addPreroutingRule(isStale, toVIP, opensTCP(), unmarkFlow(offeredFlow)) // the kernel may keep the entry for a new connection
 	addPreroutingRule(isStale, toVIP, continuesTCP(), markFlow(offeredFlow), setDrainMark(drain.Foreign))

@@ -10,16 +10,13 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"headgate/vip/conntrack"
 	"headgate/vip/nfnetlink"
 )
 
-const (
-	// timeoutChain gives a service's TCP connection its conntrack timeouts. The kernel accepts them only with the first packet.
-	timeoutChain = "timeouts"
-	// halfClosedSeconds is how long one side may take to answer after the other's FIN. kube-proxy has the same value. The kernel's default is
-	// 60 s, and raising its sysctl would also keep the entries of the proxy's connections.
-	halfClosedSeconds = 3600
-)
+// timeoutChain gives a service's TCP connection its conntrack timeouts, which the kernel accepts only with the first packet. Raising the
+// sysctl for half-closed connections instead would also keep the entries of the proxy's connections.
+const timeoutChain = "timeouts"
 
 // wantedTimeouts repeats the host's sysctls, because a timeout object replaces the timeouts of all states.
 func wantedTimeouts() expr.CtStatePolicyTimeout {
@@ -34,7 +31,7 @@ func wantedTimeouts() expr.CtStatePolicyTimeout {
 			timeouts[state] = uint32(seconds)
 		}
 	}
-	timeouts[expr.CtStateTCPCLOSEWAIT] = max(timeouts[expr.CtStateTCPCLOSEWAIT], halfClosedSeconds)
+	timeouts[expr.CtStateTCPCLOSEWAIT] = max(timeouts[expr.CtStateTCPCLOSEWAIT], uint32(conntrack.HalfClosedTimeout.Seconds()))
 	return timeouts
 }
 
