@@ -140,7 +140,7 @@ func (l *Loop) buildOrRecover(ctx context.Context, snap *snapshot.Snapshot) (res
 // build returns errWaiting if the pass has to wait for the API server, DNS or network probes. With that error, it returns the provisional
 // result, if there is one.
 func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Result, error) {
-	if l.mustWaitForNetworkKinds() {
+	if l.postponeForNetworkKinds() {
 		return nil, errWaiting
 	}
 	objects := l.withBackgroundResults(snap)
@@ -150,7 +150,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	isFirst := l.lastBuild == nil
 	if (isFirst && l.waits.mustWaitForDNS(objects, result.ExternalNames)) ||
 		l.waits.mustWaitForFetches(result, objects) ||
-		l.mustWaitForUnread() ||
+		l.postponeForUnread() ||
 		(isFirst && l.waits.mustWaitForProbes()) {
 		return result, errWaiting
 	}

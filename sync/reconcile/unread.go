@@ -36,16 +36,17 @@ func (l *Loop) awaitedByFirstBuild() []problem.Ref {
 
 func (l *Loop) noteUnreadBeforeSnapshot() { l.unread.beforeSnapshot = l.awaitedByFirstBuild() }
 
-// mustWaitForNetworkKinds prevents even a provisional build, which would plan the routes to the pods as if the cluster had no Nodes.
-func (l *Loop) mustWaitForNetworkKinds() bool {
+// postponeForNetworkKinds prevents even a provisional build, which would plan the routes to the pods as if the cluster had no Nodes.
+func (l *Loop) postponeForNetworkKinds() bool {
 	describesNetwork := func(unread problem.Ref) bool {
 		kind, _ := snapshot.KindNamed(unread.Kind)
 		return kind.Feature == snapshot.NodeAddresses || kind.Feature == snapshot.PodBlocks
 	}
-	return slices.ContainsFunc(l.unread.beforeSnapshot, describesNetwork) && l.mustWaitForUnread()
+	return slices.ContainsFunc(l.unread.beforeSnapshot, describesNetwork) && l.postponeForUnread()
 }
 
-func (l *Loop) mustWaitForUnread() bool {
+// postponeForUnread schedules another pass if this one lacks objects, or was built while it did. It reports whether it has.
+func (l *Loop) postponeForUnread() bool {
 	w, now := &l.unread, time.Now()
 	unread := l.awaitedByFirstBuild()
 	l.nextStatus.WaitsFor = nil
