@@ -21,6 +21,8 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/routecheck"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/translate/ingress"
+	"headgate/internal/shell"
 	"headgate/ops/manifestfiles"
 	"headgate/sync/assemble/routing"
 	"headgate/sync/source/manifests"
@@ -193,12 +195,37 @@ func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 				r.Objects++
 				r.judged = append(r.judged, problem.ObjectOf(name, m))
 			} else {
-				r.Notes = append(r.Notes, fmt.Sprintf("%s was not checked, because it belongs to another controller; "+
-					"to check it, pass its class with --ingress-class or --gateway-class; "+
-					"if the files define that class, pass the class's controller with --set controllerNames=NAME instead", problem.ObjectOf(name, m)))
+				r.Notes = append(r.Notes, fmt.Sprintf("%s was not checked, because it belongs to another controller; to check it, %s",
+					problem.ObjectOf(name, m), howToAdopt(s, name)))
 			}
 		}
 	}
+}
+
+// A class that the files define wins over the flag that names it.
+func howToAdopt(s *snapshot.Snapshot, kind string) string {
+	flag := "--gateway-class"
+	var controllers []string
+	if kind == ingress.Kind {
+		flag = "--ingress-class"
+		for _, class := range s.IngressClasses {
+			if class.Origin != "" {
+				controllers = append(controllers, class.Controller)
+			}
+		}
+	} else {
+		for _, class := range s.GatewayClasses {
+			if class.Origin != "" {
+				controllers = append(controllers, string(class.Spec.ControllerName))
+			}
+		}
+	}
+	if len(controllers) == 0 {
+		return "pass its class with " + flag
+	}
+	slices.Sort(controllers)
+	return fmt.Sprintf("pass --set %s if the files define its class, and otherwise name the class with %s",
+		shell.Quote("controllerNames="+strings.Join(slices.Compact(controllers), ",")), flag)
 }
 
 func (r *Report) addFindings(files []File, problems []problem.Problem) {
