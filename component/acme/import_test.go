@@ -142,7 +142,7 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 	first := ca.issue(now, 60*day, "a.test")
 	// This certificate counts as self-signed, because its subject equals its issuer.
 	selfSigned := ca.sign(x509.Certificate{
-		Subject: ca.root.Subject, DNSNames: []string{"a.test"}, NotBefore: now, NotAfter: now.Add(999 * day),
+		Subject: ca.root.Leaf.Subject, DNSNames: []string{"a.test"}, NotBefore: now, NotAfter: now.Add(999 * day),
 	})
 	s := newSingleHostScheduler(t.TempDir(), "staging", &now)
 	s.finishOrder(t.Context(), "a.test", newSigner("untrusted").issue(now, 90*day, "a.test"))
