@@ -78,12 +78,12 @@ func (srv *apiServer) metaOperations() []api.Operation {
 		api.Read("getOpenAPI", "GET /openapi.json", "The OpenAPI document.", func(context.Context, api.None) (json.RawMessage, error) {
 			return spec.OpenAPI(srv.operations())
 		}),
-		api.Read("listAudit", "GET /audit", "Who changed what through this daemon since its start, newest first.",
+		api.Read("listAudit", "GET /audit", "The audit log of changes made through this daemon since it started, newest first.",
 			func(_ context.Context, in api.Paging) (api.Page[audit.Entry], error) {
 				searchText := func(e audit.Entry) string { return e.Who + " " + e.Action + " " + e.Detail }
 				return api.Paginate(in, srv.trail.Latest(), searchText), nil
 			}),
-		api.Event[audit.Entry]("audit", "Somebody changed something, or tried to."),
+		api.Event[audit.Entry]("audit", "A user made or attempted a change through this daemon."),
 	}
 }
 

@@ -58,7 +58,7 @@ func (srv *apiServer) changeOperations() []api.Operation {
 				accepted, err := srv.accept()
 				return accepted, withStatus(http.StatusConflict, err)
 			}),
-		api.Read("previewReload", "GET /reload", "What a reload would change.",
+		api.Read("previewReload", "GET /reload", "The changes that a reload would make.",
 			func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
 				r, err := srv.reloader.Preview(ctx)
 				return r.Normalized(), withStatus(http.StatusConflict, err)

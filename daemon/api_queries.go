@@ -24,7 +24,7 @@ func (srv *apiServer) queryOperations() []api.Operation {
 			func(ctx context.Context, _ api.None) (admin.Status, error) {
 				return srv.reporter.withFailures(ctx, srv.reporter.status).Normalized(), nil
 			}),
-		api.Read("listProblems", "GET /problems", "What is wrong with objects.", srv.listProblems),
+		api.Read("listProblems", "GET /problems", "The errors and warnings of objects.", srv.listProblems),
 		api.Read("listPeers", "GET /peers", "All Service ports, as `headgate backends`.", srv.listPeers),
 		api.Read("getPeers", "GET /peers/{upstream...}", "The endpoints of one Service port, as `headgate backends SERVICE_PORT`.", srv.getPeers),
 		api.Read("getReach", "GET /reach", "How pods are reached, as `headgate reach`.", func(context.Context, api.None) (reach.Report, error) {

@@ -118,7 +118,7 @@ func (srv *apiServer) listCertificates(_ context.Context, in api.Paging) (api.Pa
 
 type changesQuery struct {
 	api.Paging
-	Only string `query:"only" doc:"reloads lists only reloads; routing leaves out the pushes that changed only Service ports."`
+	Only string `query:"only" doc:"Write reloads to list only reloads, or routing to hide pushes that changed only Service ports."`
 }
 
 func (srv *apiServer) listChanges(_ context.Context, in changesQuery) (api.Page[changes.Entry], error) {

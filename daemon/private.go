@@ -77,7 +77,7 @@ func runPrivately(
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if err := os.Chmod(dir, 0o755); err != nil { // nginx workers run as another user
-		return fmt.Errorf("open the folder to nginx: %w", err)
+		return fmt.Errorf("make the folder readable for nginx: %w", err)
 	}
 	// Isolate the gateway from a real installation: no cluster, no administrative ports, and its own folders and nginx.
 	c.Kubeconfig = ""

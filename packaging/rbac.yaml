@@ -49,7 +49,7 @@ spec:
   policyName: headgate-status.headgate-system
   validationActions: [Deny]
 ---
-# What is served, in all namespaces.
+# Lets headgate read the objects that it serves, in all namespaces.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: headgate-read}
@@ -97,7 +97,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: headgate
 subjects:
   - {kind: ServiceAccount, namespace: headgate-system, name: headgate}
 ---
-# The Secrets of all namespaces. To allow those of some namespaces only: headgate bootstrap --secrets granted
+# Lets headgate read the Secrets of all namespaces. To allow only some namespaces, run: headgate bootstrap --secrets granted
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: headgate-secrets}
@@ -112,12 +112,12 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: headgate
 subjects:
   - {kind: ServiceAccount, namespace: headgate-system, name: headgate}
 ---
-# What is written back. A spec is never written.
+# Lets headgate write the status of objects, and create Events. It cannot change a spec.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: headgate-status}
 rules:
-  # publish.addresses, in the status of each served Ingress.
+  # Writes publish.addresses into the status of each served Ingress.
   - {apiGroups: [networking.k8s.io], resources: [ingresses/status], verbs: [patch]}
   # Reports what is wrong with an object as an Event on it; patch keeps the Event as long as the problem lasts.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create, patch]}
@@ -136,7 +136,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {namespace: headgate-system, name: headgate-lease}
 rules:
-  # The Lease that elects the one host which writes status and Events. A create cannot be limited to a name.
+  # The Lease that elects the one host which writes status and Events. RBAC cannot limit create to a name.
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   # Renewing and releasing that Lease. It also records which Ingresses without a class are served.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [edge-status], verbs: [get, update]}

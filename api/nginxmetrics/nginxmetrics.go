@@ -53,12 +53,12 @@ func routeFamilies() []Family {
 		renamed("response_duration_seconds_count", "upstream_duration_seconds_count",
 			"Answers of endpoints, without method and status."),
 		renamed("request_size_sum", "received_bytes_total",
-			"Bytes of requests, with their headers."),
+			"Bytes received in requests, including headers."),
 		// The proxy has no histograms of sizes. Their _count is the number of requests, which the histogram of durations provides.
 		renamed("request_size_count", "request_duration_seconds_count",
 			"Answered requests, without the labels method and status. Tunnels (101) are not counted."),
 		renamed("response_size_sum", "sent_bytes_total",
-			"Bytes of answers, with their headers."),
+			"Bytes sent in responses, including headers."),
 		renamed("response_size_count", "request_duration_seconds_count",
 			"Answered requests, without the labels method and status. Tunnels (101) are not counted."),
 	}

@@ -43,7 +43,7 @@ const (
 func (p *Process) handleConnectQuery(ctx context.Context, request []byte) ([]byte, error) {
 	var addresses []netip.AddrPort
 	if err := json.Unmarshal(request, &addresses); err != nil || len(addresses) > batchSize {
-		return nil, errors.New("it does not understand the question")
+		return nil, errors.New("the request for a port check is invalid")
 	}
 	outcomes := connectAll(ctx, addresses, p.portCheckTargets(ctx))
 	return json.Marshal(outcomes)

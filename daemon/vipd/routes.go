@@ -109,7 +109,7 @@ func RemoveAll(c config.Config) (string, error) {
 		return "", err
 	}
 	if err := statefile.Remove(paths.Routes); err != nil {
-		return "", fmt.Errorf("forget the routes: %w", err)
+		return "", fmt.Errorf("remove the state file of the routes: %w", err)
 	}
 	return fmt.Sprintf("the addresses of the VIPs and the TCP and UDP services are removed\nroutes to pods removed: %d", count), nil
 }

@@ -104,7 +104,7 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.process.host, err)
 	}
 	if vipName := state.vipOf[address]; vipName == "" { // The address is neither a configured VIP nor a usable address from a pool.
-		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.process.host)
+		return fmt.Sprintf("edge host %s does not have the address as a VIP or a pool address: see 'headgate vip status' there", s.process.host)
 	}
 	subnets := s.localNetwork.Networks
 	serviceSubnetIndex := s.localNetwork.subnetIndexOf(address)

@@ -157,7 +157,7 @@ func (g *Gossip) handleVerdict(peer string, peerGreeting greeting, response peer
 		return false
 	}
 	if err := g.adoptPeerKeyring(response); err != nil {
-		g.conditions.record(JoinFailed, peer, "take over the keys of the host: "+err.Error())
+		g.conditions.record(JoinFailed, peer, "adopt the gossip keys of that host: "+err.Error())
 		return false
 	}
 	return true

@@ -86,7 +86,7 @@ func (k *keyring) parseLine(words []string) error {
 	case words[0] == "turn" && len(words) == 2:
 		turn, err := strconv.ParseUint(words[1], 10, 63) // at most 63 bits, so that incrementing it cannot overflow
 		if err != nil {
-			return errors.New("the word turn must be followed by a number")
+			return errors.New("the keyword 'turn' must be followed by a number")
 		}
 		k.Turn = turn
 		return nil

@@ -113,7 +113,7 @@ func TestInvalidKeyringsAreRejected(t *testing.T) {
 		good + "\nfoo bar\n":                   "line 2: the line is neither a secret nor an entry",
 		"# x\n\n" + good[1:] + "\n":            "line 3: no secret: write 32 bytes in base64",
 		good + "\nretired 12345678 yesterday":  "line 2: the time is invalid",
-		good + "\nturn -1":                     "line 2: the word turn must be followed by a number",
+		good + "\nturn -1":                     "line 2: the keyword 'turn' must be followed by a number",
 		good + "\nretired xyz 2026-01-01T0:0Z": "line 2: the line is neither",
 		fiveSecrets:                            "5 secrets, but the limit is 4",
 	} {

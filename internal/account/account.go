@@ -139,7 +139,7 @@ func (a Account) WithFileAccess(f func() error) error {
 		if err == nil {
 			err = f()
 		} else {
-			err = fmt.Errorf("look at files as %s: %w", a.Name, err)
+			err = fmt.Errorf("access files as user %s: %w", a.Name, err)
 		}
 		result <- err
 	}()
@@ -205,7 +205,7 @@ func (a Account) ShareNewFiles() (restore func(), err error) {
 	}
 	if err := syscall.Setregid(keepRealGID, a.GID); err != nil {
 		syscall.Umask(previousUmask)
-		return func() {}, fmt.Errorf("take the group of %s: %w", a.Name, err)
+		return func() {}, fmt.Errorf("switch to the group of user %s: %w", a.Name, err)
 	}
 	return restore, nil
 }
@@ -217,7 +217,7 @@ func (a Account) setThreadGroups() error {
 		first = &a.Groups[0]
 	}
 	if _, _, errno := unix.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(a.Groups)), uintptr(unsafe.Pointer(first)), 0); errno != 0 {
-		return fmt.Errorf("take the groups of %s: %w", a.Name, errno)
+		return fmt.Errorf("switch to the supplementary groups of user %s: %w", a.Name, errno)
 	}
 	return nil
 }

@@ -93,7 +93,7 @@ func addressKinds() []Kind {
 		},
 		{
 			Code: ForwardingFailed, Severity: Critical, Degrades: true, Topic: TopicVIP,
-			Meaning: "The kernel does not have the TCP and UDP services, or their address cannot be served.",
+			Meaning: "The TCP and UDP services are not set up in the kernel, or their address cannot be served.",
 			Remedy:  "headgate services",
 		},
 		{
@@ -118,7 +118,7 @@ func addressKinds() []Kind {
 		},
 		{
 			Code: HostGivesWay, Severity: Warning, Topic: TopicVIP,
-			Meaning: "The grade of this host is lowered, so healthier hosts get its addresses.",
+			Meaning: "This host has a fault that lowers its health grade, so healthier hosts get its addresses.",
 			Remedy:  RunDoctor,
 		},
 		{

@@ -67,7 +67,7 @@ func groupKinds() []Kind {
 		},
 		{
 			Code: WrongCluster, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "behind",
-			Meaning: "This host reads another cluster than the one that its group has confirmed.",
+			Meaning: "This host reads a different cluster from the one that its group has confirmed.",
 			Remedy:  "headgate reload  # after correcting the kubeconfig",
 		},
 		{

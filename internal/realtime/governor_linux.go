@@ -69,7 +69,7 @@ func becomeGovernor() (*unix.SchedAttr, error) {
 	const callingThread, noFlags = 0, 0
 	realtime, err := unix.SchedGetAttr(callingThread, noFlags)
 	if err != nil {
-		return nil, fmt.Errorf("read the scheduler: %w", err)
+		return nil, fmt.Errorf("read the scheduling policy: %w", err)
 	}
 	higher := &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: realtime.Priority + 1}
 	if err := unix.SchedSetAttr(callingThread, higher, noFlags); err != nil {

@@ -32,7 +32,7 @@ func (e *HeldError) Error() string { return fmt.Sprintf("PID %s holds %s", e.PID
 func AcquireLock(path string) (*os.File, error) {
 	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640) // the group may read the PID
 	if err != nil {
-		return nil, fmt.Errorf("open the lock: %w", err)
+		return nil, fmt.Errorf("open the lock file: %w", err)
 	}
 	if err := lockExclusively(int(lock.Fd())); err != nil {
 		pid := readPID(lock)
@@ -43,7 +43,7 @@ func AcquireLock(path string) (*os.File, error) {
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
 	if err := writePID(lock); err != nil {
-		return nil, errors.Join(fmt.Errorf("write the PID into the lock: %w", err), lock.Close())
+		return nil, errors.Join(fmt.Errorf("write the PID into the lock file: %w", err), lock.Close())
 	}
 	return lock, nil
 }
@@ -116,14 +116,14 @@ func Open(ctx context.Context, path, lockPath string) (*Socket, error) {
 	}
 	// This process holds the lock, so an existing socket file was left by a dead process.
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, errors.Join(fmt.Errorf("remove the dead socket: %w", err), lock.Close())
+		return nil, errors.Join(fmt.Errorf("remove the stale socket: %w", err), lock.Close())
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "unix", path)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("listen on the socket: %w", err), lock.Close())
 	}
 	if err := os.Chmod(path, 0o660); err != nil { // Connecting needs write permission, so give it to the owner and the group.
-		return nil, errors.Join(fmt.Errorf("protect the socket: %w", err), listener.Close(), lock.Close())
+		return nil, errors.Join(fmt.Errorf("set the permissions of the socket: %w", err), listener.Close(), lock.Close())
 	}
 	return &Socket{lock: lock, listener: listener}, nil
 }

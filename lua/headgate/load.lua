@@ -20,7 +20,7 @@ end
 
 return function(settings)
     if settings.schema ~= schema.NUMBER then
-        error("nginx.conf is of schema " .. settings.schema .. ", the Lua files of " .. schema.NUMBER)
+        error("nginx.conf has schema " .. settings.schema .. ", but the Lua files have schema " .. schema.NUMBER)
     end
     for name, value in pairs(settings) do
         config[name] = value

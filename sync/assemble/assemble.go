@@ -125,7 +125,7 @@ func MissingFeatures(c config.Config, features nginxproc.Features) (missing []Mi
 	}
 	if c.Brotli.Enabled && features.Brotli == "" {
 		missing = append(missing, MissingFeature{
-			Key: "brotli.enabled", Feature: "Brotli", Fallback: "responses without it", RequiredSoftware: nginxproc.NeededForBrotli,
+			Key: "brotli.enabled", Feature: "Brotli", Fallback: "responses without Brotli", RequiredSoftware: nginxproc.NeededForBrotli,
 		})
 	}
 	return missing

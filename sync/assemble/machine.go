@@ -101,7 +101,7 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 		} else if f.ownedByWorker && c.Proxy.Mode == config.External {
 			// Only root can give the folder to the workers' user, so they get access through the group instead.
 			if err := makeGroupWritable(f.path); err != nil {
-				return fmt.Errorf("%s: open the folder to the proxy: %w", f.configKey, err)
+				return fmt.Errorf("%s: make the folder writable for the proxy: %w", f.configKey, err)
 			}
 		}
 	}
@@ -114,11 +114,11 @@ func (f folderSpec) setModeAndOwner(worker Account) error {
 		return nil // The file system is read-only. Each component reports its own write errors.
 	}
 	if err != nil {
-		return fmt.Errorf("%s: protect the folder: %w", f.configKey, err)
+		return fmt.Errorf("%s: set the permissions of the folder: %w", f.configKey, err)
 	}
 	if f.ownedByWorker && worker.User != "" {
 		if err := os.Chown(f.path, worker.UID, os.Getegid()); err != nil {
-			return fmt.Errorf("%s: give the folder to %s: %w", f.configKey, worker.User, err)
+			return fmt.Errorf("%s: change the owner of the folder to %s: %w", f.configKey, worker.User, err)
 		}
 	}
 	return nil

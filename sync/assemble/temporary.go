@@ -18,7 +18,7 @@ func TemporaryFolder(prefix string) (string, error) {
 		return "", fmt.Errorf("make a temporary folder: %w", err)
 	}
 	if err := os.Chmod(dir, 0o755); err != nil { // the workers may run as another user
-		return "", errors.Join(fmt.Errorf("open the temporary folder: %w", err), os.Remove(dir))
+		return "", errors.Join(fmt.Errorf("set the permissions of the temporary folder: %w", err), os.Remove(dir))
 	}
 	return dir, nil
 }

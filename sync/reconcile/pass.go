@@ -344,7 +344,7 @@ func (l *Loop) verifyAfterReload(ctx context.Context, p plan.Plan) error {
 	case !l.proxy.applied.Known: // nginx responds, but its Lua code uses another format (schema) for the state
 		return fmt.Errorf("%w: schema %d, wanted %d", luapush.ErrSchema, l.proxy.applied.Schema, luastate.Schema)
 	case slices.Contains(p.Reload, plan.LuaVersion) && l.proxy.applied.LuaBuild != l.cfg.Layout.LuaBuild:
-		return fmt.Errorf("the proxy runs Lua build %s, wanted %s", l.proxy.applied.LuaBuild, l.cfg.Layout.LuaBuild)
+		return fmt.Errorf("the proxy runs Lua build %s instead of %s", l.proxy.applied.LuaBuild, l.cfg.Layout.LuaBuild)
 	}
 	return nil
 }

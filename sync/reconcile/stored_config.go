@@ -81,7 +81,7 @@ func readStoredConfig(path string) (storedConfig, error) {
 
 func (stored storedConfig) write(path string) error {
 	if err := statefile.Save(path, stored, 0o640); err != nil {
-		return fmt.Errorf("remember the applied configuration: %w", err)
+		return fmt.Errorf("save the applied configuration: %w", err)
 	}
 	return nil
 }

@@ -99,7 +99,7 @@ func (b *batchSocket) sendBatch(requests []*nl.NetlinkRequest, responses []respo
 		payload = append(payload, r.Serialize()...)
 	}
 	if err := unix.Sendto(b.fd, payload, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
-		return fmt.Errorf("ask the kernel: %w", err)
+		return fmt.Errorf("send a netlink request: %w", err)
 	}
 	for {
 		n, _, err := unix.Recvfrom(b.fd, b.buffer, 0)

@@ -71,9 +71,9 @@ func normalize(a Address) (Address, error) {
 	case a.IP.IsUnspecified() || a.IP.IsMulticast() || a.IP.IsLoopback():
 		return a, fmt.Errorf("address %s: a VIP is a unicast address that other hosts can reach", a.IP)
 	case a.Bits < 0 || a.Bits > a.IP.BitLen():
-		return a, fmt.Errorf("address %s: prefix length %d, want 1 to %d, or none", a.IP, a.Bits, a.IP.BitLen())
+		return a, fmt.Errorf("address %s: prefix length %d is invalid: write 1 to %d, or none", a.IP, a.Bits, a.IP.BitLen())
 	case a.Lifetime < 0 || a.Lifetime > maxLifetime:
-		return a, fmt.Errorf("address %s: lifetime %s, want 0 to %s", a.IP, a.Lifetime, maxLifetime)
+		return a, fmt.Errorf("address %s: lifetime %s must be between 0 and %s", a.IP, a.Lifetime, maxLifetime)
 	}
 	if a.Bits == 0 {
 		a.Bits = a.IP.BitLen()

@@ -59,7 +59,7 @@ func (s *session) handshake() error {
 		return err
 	}
 	if _, ok := message.(*packet.BGPKeepAlive); !ok {
-		return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, unspecifiedSubcode, nil, "no KEEPALIVE after the OPEN"))
+		return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, unspecifiedSubcode, nil, "no KEEPALIVE followed the OPEN"))
 	}
 	s.holdTime = min(s.peer.openOptions.holdTime, time.Duration(routerOpen.HoldTime)*time.Second)
 	return nil

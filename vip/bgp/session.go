@@ -144,7 +144,7 @@ func (s *session) readLoop(refresh chan struct{}) error {
 		case *packet.BGPRouteRefresh:
 			wakeup.Send(refresh)
 		case *packet.BGPOpen:
-			return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, unspecifiedSubcode, nil, "a second OPEN"))
+			return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, unspecifiedSubcode, nil, "an unexpected second OPEN message"))
 		}
 	}
 }

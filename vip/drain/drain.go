@@ -267,7 +267,7 @@ func (d *Drainer) validateTarget(vip, nextHost netip.Addr) error {
 
 func checkDeadline(until time.Time) error {
 	if left := time.Until(until); left <= 0 || left > MaxDuration {
-		return fmt.Errorf("keep flows for %s: want more than 0 and at most %s", left.Round(time.Second), MaxDuration)
+		return fmt.Errorf("cannot keep flows for %s: the time must be more than 0 and at most %s", left.Round(time.Second), MaxDuration)
 	}
 	return nil
 }

@@ -270,14 +270,14 @@ func (fam family) checkKernelSupport() error {
 		add     func(*nftables.Conn, *nftables.Table) error // adds objects that need the feature; nil tests an empty table
 	}{
 		{"the kernel has no nf_tables, or the process lacks CAP_NET_ADMIN", nil},
-		{"nftables has no maps with timeouts", func(c *nftables.Conn, t *nftables.Table) error {
+		{"the kernel does not support nftables maps with timeouts", func(c *nftables.Conn, t *nftables.Table) error {
 			targetMap, err := fam.defineTargetMap(t)
 			if err != nil {
 				return err
 			}
 			return c.AddSet(targetMap, nil)
 		}},
-		{"nftables has no socket expressions (module nft_socket)", func(c *nftables.Conn, t *nftables.Table) error {
+		{"the kernel does not support nftables socket expressions (module nft_socket)", func(c *nftables.Conn, t *nftables.Table) error {
 			chain := c.AddChain(&nftables.Chain{Table: t, Name: "probe"})
 			c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: onlyListener()})
 			return nil

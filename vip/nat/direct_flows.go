@@ -209,7 +209,7 @@ func CheckDupSupport(address netip.Addr) error {
 	})
 	conn.DelTable(t) // All changes form one transaction, so the kernel checks the rule, but nothing remains of it.
 	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("nftables has no statement dup: %w", err)
+		return fmt.Errorf("the kernel does not support the nftables statement dup: %w", err)
 	}
 	return nil
 }

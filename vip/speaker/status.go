@@ -276,7 +276,7 @@ func (m *machine) describeBackupIntent(vip *vipState, now time.Time) string {
 	case vip.takeover.occupantMAC != nil:
 		return "refuses to take it: " + macString(vip.takeover.occupantMAC) + " answers for it"
 	}
-	return "is about to take it, unless a better host does"
+	return "is about to take it, unless a better candidate takes it first"
 }
 
 func macString(a net.HardwareAddr) string { return a.String() }

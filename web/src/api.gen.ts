@@ -9,7 +9,7 @@ export interface Operations {
     body: undefined;
     response: AdminStatus;
   };
-  /** What is wrong with objects. */
+  /** The errors and warnings of objects. */
   listProblems: {
     method: "GET";
     path: "/problems";
@@ -131,7 +131,7 @@ export interface Operations {
     body: undefined;
     response: AdminAcceptance;
   };
-  /** What a reload would change. */
+  /** The changes that a reload would make. */
   previewReload: {
     method: "GET";
     path: "/reload";
@@ -432,7 +432,7 @@ export interface Operations {
     body: undefined;
     response: unknown;
   };
-  /** Who changed what through this daemon since its start, newest first. */
+  /** The audit log of changes made through this daemon since it started, newest first. */
   listAudit: {
     method: "GET";
     path: "/audit";
@@ -570,7 +570,7 @@ export interface Operations {
 export interface Events {
   /** The desired revision and the one that the proxy serves. */
   revision: AdminRevision;
-  /** Somebody changed something, or tried to. */
+  /** A user made or attempted a change through this daemon. */
   audit: AuditEntry;
   /** Hosts, VIPs, the traffic of the last hour, and what needs attention: as headgate top. */
   overview: OverviewOverview;

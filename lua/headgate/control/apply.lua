@@ -99,12 +99,12 @@ operations[record.BODY] = function(self, key, value)
     -- A record with this special key holds the version of the data format instead of a body.
     if key == record.SCHEMA_KEY then
         if value ~= tostring(schema.NUMBER) then
-            return nil, WRONG_SCHEMA, "schema " .. value .. " is not ours"
+            return nil, WRONG_SCHEMA, "schema " .. value .. " differs from the proxy's schema"
         end
         return true
     end
     if self.committed or not find(key, HASH_PATTERN) then
-        return nil, INVALID_RECORD, "a body after the commit, or one whose key is not a hash"
+        return nil, INVALID_RECORD, "a body record follows the commit, or its key is not a hash"
     end
     -- The value is a span: a reference to bytes within the records. They are copied into the dict without becoming a Lua string.
     local ok, err = dict_bytes.safe_add(self.dict, "body/" .. key, span.data_of(value), #value)
@@ -121,7 +121,7 @@ end
 
 operations[record.POINTER] = function(self, key, hash)
     if self.committed or not is_pointer(key) or not find(hash, HASH_PATTERN) then
-        return nil, INVALID_RECORD, "a pointer after the commit, of an unknown kind, or to no hash"
+        return nil, INVALID_RECORD, "a pointer record follows the commit, has an unknown kind, or has an invalid hash"
     end
     if not has_body(self, hash) then
         return nil, INVALID_RECORD, "pointer " .. key .. " to a body that was not sent"
@@ -147,7 +147,7 @@ operations[record.REVISION] = function(self, _, value)
     local revision = find(value, DIGITS_PATTERN) and tonumber(value)
     local is_other_revision = self.revision and revision ~= self.revision
     if not revision or self.committed or is_other_revision then
-        return nil, INVALID_RECORD, "a commit of another revision, or a second one"
+        return nil, INVALID_RECORD, "a commit record has the wrong revision, or is repeated"
     end
     local ok, err = self.meta:safe_set("revision", revision)
     if not ok then
@@ -160,7 +160,7 @@ end
 
 operations[record.DELETE] = function(self, key)
     if not self.committed or not is_pointer(key) then
-        return nil, INVALID_RECORD, "a delete before the commit, or of an unknown kind"
+        return nil, INVALID_RECORD, "a delete record comes before the commit, or has an unknown kind"
     end
     adjust_checksum_for_pointer(self, REMOVED, key, self.dict:get(key))
     self.dict:delete(key)
@@ -171,7 +171,7 @@ end
 
 operations[record.DROP] = function(self, hash)
     if not self.committed or not find(hash, HASH_PATTERN) then
-        return nil, INVALID_RECORD, "a drop before the commit, or of no hash"
+        return nil, INVALID_RECORD, "a drop record comes before the commit, or has an invalid hash"
     end
     drop_body(self, hash)
     return true

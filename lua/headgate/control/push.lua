@@ -106,7 +106,7 @@ function _M.new(deps, http)
             return send_error(400, MALFORMED_REQUEST, { message = err })
         end
         if push.schema ~= schema.NUMBER then
-            return send_error(409, WRONG_SCHEMA, { message = "schema " .. schema.NUMBER .. " is ours" })
+            return send_error(409, WRONG_SCHEMA, { message = "the proxy expects schema " .. schema.NUMBER })
         end
         local body = http.read_body()
         if not body then

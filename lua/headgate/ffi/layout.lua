@@ -334,7 +334,7 @@ end
 local GROUPS = {
     {
         name = "variable", check = variable.fits,
-        consequence = "requests cost more, and bodies of unknown length are not counted as they grow",
+        consequence = "requests use more CPU, and bodies of unknown length are not counted as they grow",
     },
     {
         name = "connection", check = check_connection,
@@ -374,7 +374,7 @@ end
 -- @treturn string|nil describes a mismatch
 function _M.check_handlers(request)
     if fits.upstream and not find_upstream_handlers(ffi, cast(REQUEST, request)) then
-        return describe_mismatch("routes that retry on a status answer 500, and the cache does not stand in for a failing backend")
+        return describe_mismatch("routes that retry on a status answer 500, and the cache is not used when a backend fails")
     end
     return nil
 end

@@ -70,7 +70,7 @@ function _M.router(deps)
         if not client_certificate_ok(sni_listener) then -- the handshake has followed the settings of sni_listener
             return CLOSE_WITHOUT_RESPONSE
         elseif host_listener and host_listener.stream then -- the listener serves TLSRoutes, not HTTP
-            return MISDIRECTED, "listener " .. host_listener.id .. " gives connections to TLSRoutes"
+            return MISDIRECTED, "listener " .. host_listener.id .. " serves TLSRoutes, not HTTP requests"
         elseif host_listener and host_listener ~= sni_listener then
             return MISDIRECTED, "the TLS server name (SNI) does not match listener " .. host_listener.id
         end

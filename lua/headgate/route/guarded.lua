@@ -10,7 +10,7 @@ local span = require "headgate.ffi.span"
 
 local _M = {}
 
-local AMBIGUOUS_URL_BODY = "400 Bad Request: the URL can be read as one that has other access rules\n"
+local AMBIGUOUS_URL_BODY = "400 Bad Request: the URL is ambiguous, and could match a path with different access rules\n"
 local SKIP_NONE = false
 
 --- @treturn function function(host, route, captures, path, scheme, stamp, maybe_ambiguous). maybe_ambiguous is true if a backend might

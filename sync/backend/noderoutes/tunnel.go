@@ -91,7 +91,7 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 	t := p.tunnels[id]
 	if t == nil {
 		if len(p.tunnels) == maxTunnels {
-			return 0, netip.Addr{}, fmt.Errorf("the nodes name more than %d different VXLANs", maxTunnels)
+			return 0, netip.Addr{}, fmt.Errorf("the nodes use more than %d different VXLANs", maxTunnels)
 		}
 		t = &tunnel{wanted: newEntries()}
 		t.device, t.err = p.ensureDevice(id, r.Source, underlay)

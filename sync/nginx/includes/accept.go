@@ -149,7 +149,7 @@ var (
 func (v Validator) describeError(changedFile nginxconf.Include, files Set, err error) string {
 	subject := pathOf(v.Dir, changedFile)
 	if wasRemoved := changedFile.Hash == ""; wasRemoved {
-		subject += " stays although it was removed"
+		subject += " was removed, but is still in use"
 	}
 	confErr, ok := errors.AsType[*nginxproc.ConfError](err)
 	if !ok {

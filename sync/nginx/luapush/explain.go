@@ -252,7 +252,7 @@ func (r *ProbeResult) parseHeaders(h http.Header) error {
 	}
 	var sent struct{ Request, Host string }
 	if err := json.Unmarshal([]byte(text), &sent); err != nil {
-		return fmt.Errorf("decode what the pod was sent: %w", err)
+		return fmt.Errorf("decode the request for the pod: %w", err)
 	}
 	// The target may contain spaces, so look for the protocol version from the end.
 	method, target, _ := strings.Cut(sent.Request, " ")

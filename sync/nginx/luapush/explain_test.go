@@ -103,7 +103,7 @@ func TestExplain(t *testing.T) {
 		},
 		{
 			name: "malformed X-Headgate-Sent", response: "HTTP/1.1 200 OK\r\nX-Headgate-Sent: x\r\n\r\n",
-			wantErr: "decode what the pod was sent",
+			wantErr: "decode the request for the pod",
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -197,7 +197,7 @@ func (c *Client) CheckRegexes(ctx context.Context, patterns []string) (map[strin
 			return nil, err
 		}
 		if len(messages) != len(batch) {
-			return nil, fmt.Errorf("POST /v1/regex: %d verdicts for %d patterns", len(messages), len(batch))
+			return nil, fmt.Errorf("POST /v1/regex: got %d results for %d patterns", len(messages), len(batch))
 		}
 		for i, message := range messages {
 			results[batch[i]] = compileErrorText(message)

@@ -165,10 +165,10 @@ func (p *Proxy) installCandidate() error {
 	}
 	// Use a hard link instead of a rename, so that nginx.conf exists at all times.
 	if err := os.Link(p.cfg.Conf, p.lastGoodPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("keep the last good configuration: %w", err)
+		return fmt.Errorf("save the last good configuration: %w", err)
 	}
 	if err := os.Rename(p.candidatePath(), p.cfg.Conf); err != nil {
-		return fmt.Errorf("put the configuration in place: %w", err)
+		return fmt.Errorf("install the new configuration: %w", err)
 	}
 	return statefile.SyncFolder(filepath.Dir(p.cfg.Conf))
 }
@@ -180,7 +180,7 @@ func (p *Proxy) restoreLastGood() (ok bool, err error) {
 		return false, statefile.Remove(p.cfg.Conf)
 	}
 	if err != nil {
-		return false, fmt.Errorf("bring the last good configuration back: %w", err)
+		return false, fmt.Errorf("restore the last good configuration: %w", err)
 	}
 	return true, statefile.SyncFolder(filepath.Dir(p.cfg.Conf))
 }

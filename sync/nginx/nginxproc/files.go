@@ -67,7 +67,7 @@ func (p *Proxy) removeTestPIDFiles() error {
 	}
 	found, err := filepath.Glob(p.testPIDPrefix() + "*")
 	if err != nil {
-		return fmt.Errorf("look for what nginx -t left: %w", err)
+		return fmt.Errorf("list the leftover PID files of nginx -t: %w", err)
 	}
 	var errs []error
 	for _, path := range found {
@@ -94,20 +94,20 @@ func (p *Proxy) pruneFiles() error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("look for certificates that nobody uses: %w", err)
+		return fmt.Errorf("look for unused certificates: %w", err)
 	}
 	if len(entries) == 0 {
 		return nil
 	}
 	siblings, err := filepath.Glob(p.cfg.Conf + ".*")
 	if err != nil {
-		return fmt.Errorf("look for configurations: %w", err)
+		return fmt.Errorf("list the nginx configuration files: %w", err)
 	}
 	var allConfText []byte
 	for _, conf := range append(siblings, p.cfg.Conf) {
 		text, err := os.ReadFile(conf)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("look for certificates that nobody uses: %w", err) // when in doubt, keep them all
+			return fmt.Errorf("look for unused certificates: %w", err) // when in doubt, keep them all
 		}
 		allConfText = append(allConfText, text...)
 	}

@@ -100,7 +100,7 @@ type Observer interface {
 }
 
 // ErrNotRunning reports that the configuration was written, but no nginx runs in external mode.
-var ErrNotRunning = errors.New("nginx is not running: start it (in external mode its unit does), or set proxy.mode: managed")
+var ErrNotRunning = errors.New("nginx is not running: start it (in external mode, through its unit), or set proxy.mode: managed")
 
 // ErrSocketGone means that the file of the control socket was deleted while an external nginx is running. Only a restart recreates the
 // file, because a reload reuses the existing sockets. The error's text is the remedy.
@@ -237,7 +237,7 @@ func (p *Proxy) apply(ctx context.Context, c Conf) error {
 	}
 	previousConf, err := os.ReadFile(p.cfg.Conf)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("read the configuration that is there: %w", err)
+		return fmt.Errorf("read the existing configuration: %w", err)
 	}
 	if err := p.installCandidate(); err != nil {
 		return err

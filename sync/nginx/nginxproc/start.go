@@ -244,10 +244,10 @@ func removeDeadSocket(ctx context.Context, path string) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("look at socket %s: %w", path, err)
+		return fmt.Errorf("check the socket %s: %w", path, err)
 	}
 	if info.Mode().Type() != os.ModeSocket {
-		return fmt.Errorf("%s is not a socket: move it away, the proxy makes its socket there", path)
+		return fmt.Errorf("%s is not a socket: move it away, because the proxy creates its socket there", path)
 	}
 	dialer := net.Dialer{Timeout: time.Second}
 	conn, err := dialer.DialContext(ctx, "unix", path)

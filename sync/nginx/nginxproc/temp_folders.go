@@ -38,7 +38,7 @@ func EnsureOwnedFolders(dir string) (repaired []string, err error) {
 func EntriesNotOwnedBy(dir string, uid int) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("look at the folder of temporary files: %w", err)
+		return nil, fmt.Errorf("check the folder for temporary files: %w", err)
 	}
 	var names []string
 	for _, e := range entries {

@@ -36,7 +36,7 @@ func (p *Proxy) Check(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, err := os.Stat(p.cfg.Conf); err != nil {
-		return fmt.Errorf("look at the configuration: %w", err)
+		return fmt.Errorf("check the configuration file: %w", err)
 	}
 	return p.runConfigTest(ctx, p.cfg.Conf)
 }

@@ -101,11 +101,11 @@ func (l *Log) sync() error {
 func (l *Log) checkStillAtPath(f *os.File) error {
 	opened, err := f.Stat()
 	if err != nil {
-		return fmt.Errorf("look at the state log: %w", err)
+		return fmt.Errorf("stat the state log: %w", err)
 	}
 	atPath, err := os.Stat(l.cfg.Path)
 	if err != nil {
-		return fmt.Errorf("look at the state log: %w", err)
+		return fmt.Errorf("stat the state log: %w", err)
 	}
 	if !os.SameFile(opened, atPath) {
 		return fmt.Errorf("%s was replaced by another file", l.cfg.Path)
@@ -202,7 +202,7 @@ func (l *Log) switchToFile(f *os.File, tempPath string, bodyOffsets map[string]i
 		}
 	}
 	if err := os.Rename(tempPath, l.cfg.Path); err != nil {
-		return fmt.Errorf("put the new state log in place: %w", err)
+		return fmt.Errorf("replace the state log with the new one: %w", err)
 	}
 	if l.file != nil {
 		_ = l.file.Close() // it was replaced, so an error does not matter

@@ -31,7 +31,7 @@ func (l *Log) setPermissions(f *os.File) error {
 	if l.cfg.GID != 0 {
 		const keepOwner = -1
 		if err := f.Chown(keepOwner, l.cfg.GID); err != nil {
-			return fmt.Errorf("give the state log to group %d: %w", l.cfg.GID, err)
+			return fmt.Errorf("change the group of the state log to %d: %w", l.cfg.GID, err)
 		}
 	}
 	return nil

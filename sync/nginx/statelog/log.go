@@ -173,14 +173,14 @@ func (l *Log) repairFile(loaded replayedLog) error {
 	}
 	if lacksHeader {
 		if err := l.file.Truncate(0); err != nil {
-			return fmt.Errorf("cut the state log: %w", err)
+			return fmt.Errorf("truncate the state log: %w", err)
 		}
 		if _, err := l.file.WriteAt([]byte(magic), 0); err != nil {
-			return fmt.Errorf("begin the state log: %w", err)
+			return fmt.Errorf("write the header of the state log: %w", err)
 		}
 		l.size = int64(len(magic))
 	} else if err := l.file.Truncate(loaded.validBytes); err != nil {
-		return fmt.Errorf("cut the broken tail of the state log: %w", err)
+		return fmt.Errorf("remove the damaged end of the state log: %w", err)
 	}
 	if err := l.file.Sync(); err != nil {
 		return fmt.Errorf("fsync the state log: %w", err)
@@ -197,7 +197,7 @@ func (l *Log) createEmptyFile() error {
 		return errors.Join(err, f.Close())
 	}
 	if _, err := f.Write([]byte(magic)); err != nil {
-		return errors.Join(fmt.Errorf("begin the state log: %w", err), f.Close())
+		return errors.Join(fmt.Errorf("write the header of the state log: %w", err), f.Close())
 	}
 	l.file = f
 	l.size = int64(len(magic))
@@ -320,7 +320,7 @@ func (location bodyLocation) read(f io.ReaderAt) ([]byte, error) {
 	}
 	b := make([]byte, location.size)
 	if _, err := f.ReadAt(b, location.offset); err != nil {
-		return nil, fmt.Errorf("read %d bytes at %d of the state log: %w", location.size, location.offset, err)
+		return nil, fmt.Errorf("read %d bytes at offset %d of the state log: %w", location.size, location.offset, err)
 	}
 	return b, nil
 }

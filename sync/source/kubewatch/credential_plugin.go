@@ -33,7 +33,7 @@ type pluginTransport struct {
 type pluginHangsError struct{ command string }
 
 func (e pluginHangsError) Error() string {
-	return fmt.Sprintf("the kubeconfig's credential plugin %s does not end: kill its process, and find out what it waits for", e.command)
+	return fmt.Sprintf("the kubeconfig's credential plugin %s does not exit: kill its process, and find out why it hangs", e.command)
 }
 
 func (p *pluginTransport) RoundTrip(request *http.Request) (*http.Response, error) {

@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-const onlyLiterals = "the schema is read without running the plugin; write it in place, of tables, strings, numbers and booleans only"
+const onlyLiterals = "the schema is read without running the plugin; write it inline, using only tables, strings, numbers and booleans"
 
 // readSchema converts the "schema" table in a Lua plugin's syntax tree, which declares the plugin's configuration fields. For example:
 //

@@ -35,10 +35,10 @@ func (o Options) companionRules() (rules []Rule) {
 	}
 	lease := o.CompanionLease()
 	return append(rules, Rule{
-		Why:       "The Lease that elects the host which maintains the companions. A create cannot be limited to a name.",
+		Why:       "The Lease that elects the host which maintains the companions. RBAC cannot limit create to a name.",
 		Namespace: lease.Namespace, Group: "coordination.k8s.io", Resource: "leases", Verbs: []string{"create"}, roleSuffix: companionLeaseRole,
 	}, Rule{
-		Why:       "Holding that Lease.",
+		Why:       "Lets the elected host renew the Lease for the companion Services.",
 		Namespace: lease.Namespace, Group: "coordination.k8s.io", Resource: "leases", Names: []string{lease.Name},
 		Verbs: []string{"get", "update"}, roleSuffix: companionLeaseRole,
 	})

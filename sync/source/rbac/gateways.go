@@ -42,13 +42,13 @@ func (o Options) gatewayRules() (rules []Rule) {
 		}
 		if o.WritesStatus && kind.HasGatewayStatus() {
 			add(kind, gatewayRole, Rule{
-				Why: "The conditions of each " + kind.Name + " of ours.", Resource: kind.Resource + "/status", Verbs: []string{"patch"},
+				Why: "The conditions of each " + kind.Name + " that headgate handles.", Resource: kind.Resource + "/status", Verbs: []string{"patch"},
 			})
 		}
 		createdForGateways := kind.Name == "Service" || kind.Name == "EndpointSlice"
 		if o.WritesStatus && o.GatewayServices && createdForGateways {
 			add(kind, gatewayServicesRole, Rule{
-				Why:      "Only those that a Gateway with spec.infrastructure owns are written; RBAC cannot say so.",
+				Why:      "These are written only for Gateways with spec.infrastructure. RBAC cannot express that limit.",
 				Resource: kind.Resource, Verbs: []string{"get", "create", "update", "delete"},
 			})
 		}

@@ -41,13 +41,13 @@ func groupIntoRoles(o Options) []role {
 func describeRole(suffix string) string {
 	switch suffix {
 	case readRole:
-		return "What is served, in all namespaces."
+		return "Lets headgate read the objects that it serves, in all namespaces."
 	case optionalRole:
 		return "This role is optional: without it, headgate still serves traffic, but lacks the features named below."
 	case secretsRole:
-		return "The Secrets of all namespaces. To allow those of some namespaces only: headgate bootstrap --secrets granted"
+		return "Lets headgate read the Secrets of all namespaces. To allow only some namespaces, run: headgate bootstrap --secrets granted"
 	case statusRole:
-		return "What is written back. A spec is never written."
+		return "Lets headgate write the status of objects, and create Events. It cannot change a spec."
 	case leaseRole:
 		return "Elects the host that writes status, if several hosts serve one cluster (status.leaseNamespace, status.leaseName)."
 	case acmeRole:
@@ -57,21 +57,21 @@ func describeRole(suffix string) string {
 	case caRole:
 		return "Without this role headgate trusts only the CA in its kubeconfig."
 	case clusterScopedRole:
-		return "What is required and belongs to no namespace."
+		return "Lets headgate read the cluster-scoped objects that it needs."
 	case configMapsRole:
-		return "The ConfigMaps that the configuration names, and no others."
+		return "Lets headgate read only the ConfigMaps that its configuration names."
 	case gatewayRole:
-		return "Gateway API. It is read once a GatewayClass names headgate."
+		return "Lets headgate serve Gateway API objects. It reads them once a GatewayClass names headgate."
 	case gatewayServicesRole:
 		return "A Service for each Gateway with spec.infrastructure. Without its admission policy, this role can redirect any Service."
 	case companionsRole:
-		return "Companion Services. Whoever has this role can open a NodePort to any pod that the role covers."
+		return "Lets headgate manage companion Services. Anyone with this role can open a NodePort to any pod that the role covers."
 	case companionLeaseRole:
-		return "Which host maintains the companion Services."
+		return "Lets the edge hosts elect the host that maintains the companion Services."
 	case perNamespaceRole:
-		return "Everything that headgate does in this namespace."
+		return "The permissions that headgate needs in this namespace."
 	default: // the roles for a default certificate and for the webhook's keys
-		return "One Secret outside of the namespaces."
+		return "Lets headgate read one Secret that its configuration names."
 	}
 }
 

@@ -173,7 +173,7 @@ func Rules(o Options) []Rule {
 	}
 	if o.ACMENamespace != "" {
 		rules = append(rules, Rule{
-			Why:       "The account and the certificates of ACME, for all edge hosts. A create cannot be limited to names.",
+			Why:       "The account and the certificates of ACME, for all edge hosts. RBAC cannot limit create to names.",
 			Namespace: o.ACMENamespace, Resource: "secrets", Verbs: []string{"get", "list", "watch", "create", "update", "delete"},
 			roleSuffix: acmeRole,
 		})
@@ -221,7 +221,7 @@ func (o Options) namespacedRules(namespace string) []Rule {
 	if o.WritesStatus {
 		rules = append(rules,
 			Rule{
-				Why:   "publish.addresses, in the status of each served Ingress.",
+				Why:   "Writes publish.addresses into the status of each served Ingress.",
 				Group: "networking.k8s.io", Resource: "ingresses/status", Verbs: []string{"patch"}, roleSuffix: statusRole,
 			},
 			Rule{
@@ -240,7 +240,7 @@ func (o Options) namespacedRules(namespace string) []Rule {
 	}
 	if o.WritesStatus && o.LoadBalancers {
 		rules = append(rules, Rule{
-			Why:      "The addresses from loadBalancer.pools, in the status of each served Service of type LoadBalancer.",
+			Why:      "Writes the addresses from loadBalancer.pools into the status of each served Service of type LoadBalancer.",
 			Resource: "services/status", Verbs: []string{"patch"}, roleSuffix: statusRole,
 		})
 	}
@@ -308,7 +308,7 @@ func (a Account) SecretsRole() string { return a.Name + "-" + secretsRole }
 func leaseRules(o Options) []Rule {
 	return []Rule{
 		{
-			Why:       "The Lease that elects the one host which writes status and Events. A create cannot be limited to a name.",
+			Why:       "The Lease that elects the one host which writes status and Events. RBAC cannot limit create to a name.",
 			Namespace: o.LeaseNamespace, Group: "coordination.k8s.io", Resource: "leases", Verbs: []string{"create"}, roleSuffix: leaseRole,
 		},
 		{

@@ -247,7 +247,7 @@ func (g *gatewayWriter) patchObjectStatus(
 	}
 	var written metav1.PartialObjectMetadata
 	if err := json.Unmarshal(text, &written); err != nil {
-		return "", fmt.Errorf("decoding the answer to a status: %w", err)
+		return "", fmt.Errorf("decoding the response to a status update: %w", err)
 	}
 	return written.ResourceVersion, nil
 }

@@ -127,7 +127,7 @@ type Writer struct {
 // New returns a Writer, or an error if the configuration is invalid. Nothing is written until Run is called.
 func New(config Config) (*Writer, error) {
 	if config.Client == nil {
-		return nil, errors.New("no client is given")
+		return nil, errors.New("the status writer has no Kubernetes client")
 	}
 	addresses, err := parseAddresses(config.Addresses)
 	if err != nil {

@@ -58,7 +58,7 @@ func (r *relay) superviseTLSChild() {
 
 func (c *tlsChild) start() error {
 	if len(c.args) == 0 {
-		return errors.New("it has no command")
+		return errors.New("no command is configured for the TLS process")
 	}
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|socketFlags, 0)
 	if err != nil {

@@ -106,7 +106,7 @@ func (p *Peer) verify(chain []*x509.Certificate, roots *x509.CertPool) error {
 	if hasDNSName || hasURI {
 		return nil
 	}
-	return fmt.Errorf("the certificate has none of the subjectAltNames, but %v and %v", leaf.DNSNames, leaf.URIs)
+	return fmt.Errorf("the certificate has none of the subjectAltNames; it has the DNS names %v and the URIs %v", leaf.DNSNames, leaf.URIs)
 }
 
 func matchesDNSName(leaf *x509.Certificate, name string) bool {

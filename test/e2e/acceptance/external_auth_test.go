@@ -381,7 +381,7 @@ func testAuthInExplain(g *gateway, server backendServer) {
 	before := server.Count()
 	g.explainSays("http://h.test/", "must admit the request")
 	g.explainSays("http://h.test/", "limit-rpm")
-	g.explainSays("http://loop.test/", "auth-url cannot be asked")
+	g.explainSays("http://loop.test/", "the server in auth-url cannot be called")
 	if server.Count() != before {
 		g.t.Error("explain asked the server")
 	}

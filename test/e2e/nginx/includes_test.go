@@ -61,7 +61,7 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 		// http/a.conf is deleted, but server/b.conf still uses its variable $site.
 		{
 			name: "a file that another one needs", written: files{"server/b.conf": header}, want: good,
-			refused: []string{`http/a.conf stays although it was removed: unknown "site" variable`},
+			refused: []string{`http/a.conf was removed, but is still in use: unknown "site" variable`},
 		},
 		{
 			name: "mistakes of all kinds",

@@ -59,7 +59,7 @@ function _M.new(pdk)
         -- Look up the pages now, because a configuration update may replace them while the request waits for the backend.
         r.pages = page_sets:get(conf.pages, r.stamp)
         if r.explaining then
-            r:note("policy " .. conf.policy .. ": errors are answered with its pages")
+            r:note("policy " .. conf.policy .. ": error responses use the error pages of this policy")
         end
     end
 

@@ -39,7 +39,7 @@ local function explain(conf, r, auth_client)
     local password_suffices = conf.any and conf.password
     local upstream, err = auth_client.locate(external, r)
     if not upstream then
-        r:note("auth-url cannot be asked: " .. err)
+        r:note("the server in auth-url cannot be called: " .. err)
         if password_suffices then
             return false -- The request continues, because a password alone could still admit it.
         end

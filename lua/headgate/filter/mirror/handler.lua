@@ -193,7 +193,7 @@ function _M.new(pdk)
         -- The request may have skipped authentication because a policy exempts its path, such as /public. Its copy must then not reach
         -- a path that the policy protects. r:permit checks that for the copy's upstream and path.
         if not r:permit(copy, "copy", { id = mirror.upstream, target = path }) then
-            return finish_copy(mirror, copy, "their target needs a check that they were exempt from")
+            return finish_copy(mirror, copy, "the mirror's path requires an access check that the original requests skipped")
         end
         local length = mirror.includes_body and r.body_length() or 0
         local may_be_large = length < 0 or length > MAX_BUFFERED_BYTES -- a negative length is unknown

@@ -281,7 +281,7 @@ local function register_response_methods(register_method)
         check_status(status)
         local old_has_body = ngx.status >= 200 and ngx.status ~= 204 and ngx.status ~= 304
         local new_has_body = status ~= 204 and status ~= 304
-        must(old_has_body and new_has_body, "a status that has no body can neither be set nor replaced")
+        must(old_has_body and new_has_body, "the status cannot be changed to or from one without a body, such as 204 or 304")
         ngx.status = status
     end)
 
@@ -334,7 +334,7 @@ local function register_storage_methods(register_method, pdk)
         if address ~= nil then
             return checked_storage(state, set_name):match_network(set_name, networks.parse_address(address))
         end
-        must(state.hook ~= "task", "a task has no client; write the address")
+        must(state.hook ~= "task", "a task has no client; pass an IP address as an argument")
         return checked_storage(state, set_name):match_network(set_name, unmap_ipv4(state.r.get("binary_remote_addr") or ""))
     end)
 end

@@ -145,7 +145,7 @@ local function run_ambiguous_if(r, scope, matches_original)
         return r:answer(FORBIDDEN, "forbidden")
     end
     if effect == MAY_REROUTE and original.has_credential then
-        r:note("a rewrite depends on a credential that a policy withholds")
+        r:note("a rewrite depends on a credential that a policy removes from the request")
         return r:answer(FORBIDDEN, "forbidden")
     end
 

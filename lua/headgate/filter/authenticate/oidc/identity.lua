@@ -15,7 +15,7 @@ local UNKNOWN_KEY = require("headgate.filter.authenticate.provider").UNKNOWN_KEY
 
 local _M = {}
 
-local NO_USERINFO_PREFIX = "the userinfo endpoint gives no claims of the user: "
+local NO_USERINFO_PREFIX = "the user's claims cannot be read from the userinfo endpoint: "
 local CALL_TIMEOUT = 10 -- seconds
 -- How long a session keeps its old userinfo claims while that endpoint rejects the calls.
 local USERINFO_GRACE_SECONDS = 300
