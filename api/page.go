@@ -14,16 +14,16 @@ const (
 
 // Paging holds the search and pagination parameters of a list endpoint. Embed it in the input struct of the operation.
 type Paging struct {
-	Q      string `query:"q" doc:"Words that an item must all contain, in any case."`
-	Limit  int    `query:"limit" doc:"Most items to return: 100 by default, never more than 1000."`
+	Q      string `query:"q" doc:"Return only items that contain all of these words. The search is case-insensitive."`
+	Limit  int    `query:"limit" doc:"Maximum number of items to return: 100 by default, never more than 1000."`
 	Offset int    `query:"offset" doc:"Items to skip: the value of next in the previous page."`
 }
 
 // Narrowing is like Paging, but has no default or maximum page size. It is for endpoints that return the whole list unless the caller
 // asks for less.
 type Narrowing struct {
-	Q      string `query:"q" doc:"Words that an item must all contain, in any case."`
-	Limit  int    `query:"limit" doc:"Most items to return: all by default."`
+	Q      string `query:"q" doc:"Return only items that contain all of these words. The search is case-insensitive."`
+	Limit  int    `query:"limit" doc:"Maximum number of items to return: all by default."`
 	Offset int    `query:"offset" doc:"Items to skip: the value of next in the previous page."`
 }
 

@@ -90,7 +90,8 @@ func (s Status) workerConditions() (list health.List) {
 			list = append(list, c.About(pid).WithRemedy("kill -KILL "+pid))
 		}
 		for _, plugin := range slices.Sorted(maps.Keys(worker.FailingTasks)) {
-			list = append(list, health.New(health.PluginTaskFailing, "the task of %s fails: %s", plugin, worker.FailingTasks[plugin]).About(plugin))
+			list = append(list, health.New(health.PluginTaskFailing, "the background task of plugin %s fails: %s",
+				plugin, worker.FailingTasks[plugin]).About(plugin))
 		}
 	}
 	if s.Proxy.WorkerCrashes > 0 && s.Proxy.LastCrashMs < crashShownFor.Milliseconds() {
@@ -162,7 +163,7 @@ func (s Status) configConditions() (list health.List) {
 	}
 	for _, file := range s.Group.MissingFiles {
 		c := health.New(health.FilesMissing,
-			"this host lacks the %s, which its group has: copy it from another host and run `headgate reload`", file)
+			"this host lacks the %s, which other hosts of its group have: copy it from another host and run `headgate reload`", file)
 		list = append(list, c.About(file).LoweringGrade(allMissing))
 	}
 	return list

@@ -124,7 +124,7 @@ func gradeMetrics() metric.Table[Status] {
 			"1 for the health grade that this host has: current, impaired, stale or down.",
 			[]string{"grade"}, byGrade),
 		metric.GaugeVec("headgate_host_grade_reason",
-			"1 for each fact that lowers the health grade of this host.",
+			"1 for each fault that currently lowers the health grade of this host.",
 			[]string{"fact"}, byFact),
 	}
 }

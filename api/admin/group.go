@@ -36,19 +36,19 @@ func groupMetrics() metric.Table[Status] {
 				}
 			}),
 		metric.Gauge("headgate_group_hosts_behind",
-			"Edge hosts of the group with which counts cannot be exchanged.",
+			"Edge hosts of the group with which this host cannot share the counters of limits.",
 			func(s Status) float64 { return float64(len(s.Group.Replication.ErrorsByHost)) }),
 		metric.CounterVec("headgate_group_messages_total",
-			"Messages about counts and sessions to other hosts, by result: delivered, failed.",
+			"Messages that share limit counters and sessions with other hosts, by result: delivered, failed.",
 			[]string{"result"}, func(s Status, emit metric.Emit) {
 				emit(float64(s.Group.Replication.SentMessages), "delivered")
 				emit(float64(s.Group.Replication.FailedMessages), "failed")
 			}),
 		metric.Counter("headgate_group_sent_bytes_total",
-			"Bytes of the counts and sessions in those messages.",
+			"Bytes of limit counters and sessions in the messages to other hosts.",
 			func(s Status) float64 { return float64(s.Group.Replication.SentBytes) }),
 		metric.Counter("headgate_group_dropped_records_total",
-			"Counts and sessions, or batches of them, that were not sent to the other hosts because a queue was full.",
+			"Limit counters and sessions, or batches of them, that were not sent to the other hosts because a queue was full.",
 			func(s Status) float64 { return float64(s.Group.Replication.DroppedRecords) }),
 	}
 }

@@ -94,12 +94,12 @@ func formerName(name string) string {
 func daemonMetrics() metric.Table[Status] {
 	return metric.Table[Status]{
 		metric.GaugeVec("headgate_daemon_version_info",
-			"Always 1; the version of the daemon and of the Go that built it.",
+			"Always 1. The labels give the version of the daemon, and the Go version that built it.",
 			[]string{"version"}, func(s Status, emit metric.Emit) {
 				emit(1, s.Version+" "+runtime.Version())
 			}),
 		metric.GaugeVec("headgate_unit_up",
-			"1 while the unit answers: daemon, proxy, vip, stream. vip and stream are left out if they are not running and not needed.",
+			"1 while the unit (daemon, proxy, vip or stream) responds. The last two have no series if they are not running and not needed.",
 			[]string{"unit"}, emitUnitsUp),
 	}
 }
@@ -107,7 +107,7 @@ func daemonMetrics() metric.Table[Status] {
 func sourceMetrics() metric.Table[Status] {
 	return metric.Table[Status]{
 		metric.GaugeVec("headgate_source_synced",
-			"1 once everything was read from the source (cluster or manifests).",
+			"1 after the daemon has read all objects from the source (cluster or manifests).",
 			[]string{"source"}, func(s Status, emit metric.Emit) {
 				emit(metric.Bool(s.Source.Synced), s.Source.Kind)
 			}),
@@ -147,7 +147,7 @@ func syncMetrics() metric.Table[Status] {
 			"1 while `headgate status` says degraded.",
 			func(s Status) float64 { return metric.Bool(len(s.Degraded()) > 0) }),
 		metric.Gauge("headgate_reconcile_last_known_good",
-			"1 while only the state log is served, because the source has not been read completely since the start.",
+			"1 while the host serves its stored last good state, because the daemon has not read the source completely since it started.",
 			func(s Status) float64 { return metric.Bool(s.LastKnownGood) }),
 		metric.Gauge("headgate_reconcile_last_known_good_age_seconds",
 			"Age of the served state while headgate_reconcile_last_known_good is 1; 0 otherwise.",
@@ -182,7 +182,7 @@ func nginxProcessMetrics() metric.Table[Status] {
 				}
 			}),
 		metric.Gauge("headgate_nginx_workers",
-			"nginx workers that report.",
+			"nginx workers that report their state to the daemon.",
 			func(s Status) float64 { return float64(len(s.Proxy.Workers)) }),
 		metric.Counter("headgate_nginx_restarts_total",
 			"Restarts of a managed nginx that had died.",
@@ -191,13 +191,13 @@ func nginxProcessMetrics() metric.Table[Status] {
 			"1 while the proxy's control socket answers.",
 			func(s Status) float64 { return metric.Bool(s.Proxy.Reachable) }),
 		metric.Counter("headgate_nginx_pushes_total",
-			"Pushes that the proxy acknowledged.",
+			"State updates from the daemon that the proxy has acknowledged.",
 			func(s Status) float64 { return float64(s.Pushes) }),
 		metric.Gauge("headgate_nginx_dict_capacity_bytes",
-			"Size of the shared memory for pushed state.",
+			"Size of the shared memory in which the proxy keeps the state from the daemon.",
 			func(s Status) float64 { return float64(s.Proxy.DictCapacityBytes) }),
 		metric.Gauge("headgate_nginx_dict_free_bytes",
-			"Free pages of the shared memory for pushed state.",
+			"Size of the free pages in the shared memory that holds the proxy's state.",
 			func(s Status) float64 { return float64(s.Proxy.DictFreeBytes) }),
 	}
 }
@@ -223,7 +223,7 @@ func healthCheckMetrics() metric.Table[Status] {
 				emit(float64(s.HealthChecks.Unknown), "unknown")
 			}),
 		metric.Gauge("headgate_health_all_down",
-			"Service ports whose endpoints all fail their health check, and are all used.",
+			"Service ports whose endpoints all fail their health check. These endpoints still get requests.",
 			func(s Status) float64 { return float64(len(s.HealthChecks.AllDown)) }),
 		metric.CounterVec("headgate_health_checks_total",
 			"Active health checks by outcome: succeeded, failed, void (the daemon was stalled, or had no descriptors or ports left).",
@@ -233,7 +233,7 @@ func healthCheckMetrics() metric.Table[Status] {
 				emit(float64(s.HealthChecks.Inconclusive), "void")
 			}),
 		metric.CounterVec("headgate_health_transitions_total",
-			"Endpoints whose health check changed its result, by the new one: down, up.",
+			"How often the result of an endpoint's health check has changed, by new result: down, up.",
 			[]string{"to"}, func(s Status, emit metric.Emit) {
 				emit(float64(s.HealthChecks.WentDown), "down")
 				emit(float64(s.HealthChecks.CameUp), "up")
@@ -256,10 +256,10 @@ func lossGuardMetrics() metric.Table[Status] {
 			"How often the loss guard kept objects that the source no longer listed.",
 			func(s Status) float64 { return float64(s.LossGuard.Holds) }),
 		metric.Gauge("headgate_lossguard_age_seconds",
-			"Age of the last successful reading of the source; 0 while it is current.",
+			"Time since the source was last read successfully; 0 while the daemon is up to date with it.",
 			func(s Status) float64 { return s.LossGuard.AgeSeconds }),
 		metric.Gauge("headgate_lossguard_max_age_seconds",
-			"Value of lossGuard.maxAge; 0: any age.",
+			"Value of lossGuard.maxAge; 0 means no limit.",
 			func(s Status) float64 { return s.LossGuard.MaxAgeSeconds }),
 	}
 }
@@ -332,14 +332,15 @@ func servedObjectMetrics() metric.Table[Status] {
 			"Certificates that are served.",
 			func(s Status) float64 { return float64(s.Counts.Certificates) }),
 		metric.GaugeVec("headgate_build_certificate_expiry_timestamp_seconds",
-			fmt.Sprintf("When a certificate expires, in Unix time, for the %d that expire first.", maxCertificates),
+			fmt.Sprintf("When a certificate expires, in Unix time. "+
+				"Only the %d certificates that expire first are listed.", maxCertificates),
 			[]string{"certificate"}, func(s Status, emit metric.Emit) {
 				for _, c := range certificatesExpiringFirst(s) {
 					emit(float64(c.NotAfter.Unix()), c.ID)
 				}
 			}),
 		metric.GaugeVec("headgate_build_certificate_lifetime_seconds",
-			fmt.Sprintf("Total validity period of a certificate, for the %d that expire first.", maxCertificates),
+			fmt.Sprintf("Total validity period of a certificate. Only the %d certificates that expire first are listed.", maxCertificates),
 			[]string{"certificate"}, func(s Status, emit metric.Emit) {
 				for _, c := range certificatesExpiringFirst(s) {
 					if !c.NotBefore.IsZero() {
@@ -410,10 +411,10 @@ func MetricDocs() []MetricDoc {
 
 func durationMetrics() metric.Table[*Metrics] {
 	build := metric.Histogram("headgate_build_duration_seconds",
-		"Time to compute the routes and the objects to push from a snapshot.",
+		"Time that the daemon needs to compute the proxy's state from the Kubernetes objects.",
 		func(m *Metrics) *metric.Buckets { return m.buildDurations })
 	push := metric.Histogram("headgate_nginx_push_duration_seconds",
-		"Time from the first byte of a push to its acknowledgement.",
+		"Time from the first byte of a state update until the proxy acknowledges it.",
 		func(m *Metrics) *metric.Buckets { return m.pushDurations })
 	return metric.Table[*Metrics]{build, push, push.Alias("headgate_luapush_duration_seconds")}
 }

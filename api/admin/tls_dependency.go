@@ -34,11 +34,12 @@ func tlsDependencyMetrics() metric.Table[Status] {
 	}
 	return metric.Table[Status]{
 		gauge("headgate_build_tls_dependency_expiry_timestamp_seconds",
-			fmt.Sprintf("When a client CA, a revocation list, a backend's CA, the certificate shown to backends or an intermediate expires, "+
-				"in Unix time; the %d that must be renewed first.", maxCertificates),
+			fmt.Sprintf("Expiry, in Unix time, of a client CA, revocation list, backend CA, "+
+				"client certificate for backends or intermediate certificate. "+
+				"Only the %d that must be renewed first are listed.", maxCertificates),
 			func(d TLSDependency) time.Time { return d.NotAfter }),
 		gauge("headgate_build_tls_dependency_warning_timestamp_seconds",
-			"When headgate begins to warn of that expiry, in Unix time.",
+			"When headgate begins to warn that a CA, revocation list or other TLS dependency expires, in Unix time.",
 			func(d TLSDependency) time.Time { return d.WarnFrom }),
 	}
 }

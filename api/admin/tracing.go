@@ -36,13 +36,13 @@ func tracingMetrics() metric.Table[Status] {
 				emit(float64(s.Tracing.DroppedByExport), "export")
 			}),
 		metric.Counter("headgate_tracing_rejected_spans_total",
-			"Spans that the receiver rejected within a delivery that it accepted.",
+			"Spans that the trace receiver rejected, although it accepted their export request.",
 			func(s Status) float64 { return float64(s.Tracing.RejectedSpans) }),
 		metric.Counter("headgate_tracing_retries_total",
-			"Deliveries that were tried again.",
+			"Export requests to the trace receiver that were retried.",
 			func(s Status) float64 { return float64(s.Tracing.Retries) }),
 		metric.Gauge("headgate_tracing_queued",
-			"Traced requests that wait for the receiver.",
+			"Traced requests whose spans are waiting to be exported.",
 			func(s Status) float64 { return float64(s.Tracing.Queued) }),
 	}
 }

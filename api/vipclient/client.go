@@ -51,7 +51,7 @@ func getJSON[T any](ctx context.Context, p Paths, path string) (T, error) {
 func Command(ctx context.Context, p Paths, command string, o Order) (string, error) {
 	body, err := json.Marshal(o)
 	if err != nil {
-		return "", fmt.Errorf("encode the order: %w", err)
+		return "", fmt.Errorf("encode the request: %w", err)
 	}
 	var hookTime time.Duration
 	if command == "drain" {

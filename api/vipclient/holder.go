@@ -38,7 +38,7 @@ func CallHolder(ctx context.Context, p Paths, vip netip.Addr, request []byte) (h
 func relay(ctx context.Context, p Paths, path string, request any) (reply RelayResponse, err error) {
 	body, err := json.Marshal(request)
 	if err != nil {
-		return reply, fmt.Errorf("encode the question: %w", err)
+		return reply, fmt.Errorf("encode the request: %w", err)
 	}
 	reply, err = socket.CallJSON[RelayResponse](ctx, p.process(), socket.Request{Method: http.MethodPost, Path: path, Body: body})
 	switch {

@@ -26,7 +26,7 @@ func bgpMetrics() metric.Table[vipclient.Status] {
 			"Prefixes that this host announces to the router.",
 			peerLabel, perSession(func(s bgpconfig.Session) float64 { return float64(s.Announced) })),
 		metric.GaugeVec("headgate_bgp_bfd_up",
-			"1 while BFD with the router is up; only for peers that have it.",
+			"1 while BFD with the router is up; only for peers that have BFD turned on.",
 			peerLabel, func(s vipclient.Status, emit metric.Emit) {
 				for _, session := range s.BGP {
 					if session.BFD != "" {

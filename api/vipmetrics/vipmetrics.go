@@ -63,7 +63,7 @@ func ownershipMetrics() metric.Table[vipclient.Status] {
 			"Highest known election term of the VIP; it rises with each change of owner.",
 			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return float64(v.Term) })),
 		metric.CounterVec("headgate_vip_conflicts_total",
-			"Announcements of the VIP by others while this host owned it.",
+			"Announcements of the VIP by other machines while this host owned it.",
 			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return float64(v.Conflicts) })),
 		metric.CounterVec("headgate_vip_transitions_total",
 			"Changes of the VIP's state on this host (init, backup, active) by reason.",
@@ -85,7 +85,7 @@ func hostMetrics() metric.Table[vipclient.Status] {
 			"1 while this host is drained.",
 			func(s vipclient.Status) float64 { return metric.Bool(s.Draining) }),
 		metric.Gauge("headgate_vip_priority_lowered",
-			"1 while this host gives way to healthier hosts because of its grade.",
+			"1 while this host leaves VIPs to healthier hosts, because its health grade is lowered.",
 			func(s vipclient.Status) float64 { return metric.Bool(s.DegradedReason != "") }),
 		metric.GaugeVec("headgate_vip_grade",
 			"1 for the health grade of this host, even while its daemon is down.",
@@ -131,7 +131,8 @@ func connectionMetrics() metric.Table[vipclient.Status] {
 				}
 			}),
 		metric.Gauge("headgate_vip_tunnel_hosts",
-			"Hosts that are searched for the connections to BGP addresses, including this host; 0 without a tunnel.",
+			"Hosts in the tunnel that forwards packets for BGP addresses to the host with their connection, including this host; "+
+				"0 without a tunnel.",
 			func(s vipclient.Status) float64 {
 				if s.Tunnel == nil {
 					return 0
@@ -182,23 +183,24 @@ func serviceMetrics() metric.Table[vipclient.Status] {
 	}
 	return metric.Table[vipclient.Status]{
 		metric.Gauge("headgate_vip_copied_flows",
-			"Open connections of TCP and UDP services that this host has sent to the other hosts.",
+			"Open connections of TCP and UDP services whose conntrack entries this host has copied to the other hosts.",
 			fromServices(func(s *vipclient.Services) uint64 { return uint64(s.Copies.Flows) })),
 		metric.Counter("headgate_vip_refused_copies_total",
-			"Copies of connections that the kernel of this host did not take.",
+			"Conntrack entries from other hosts that the kernel of this host has rejected.",
 			fromServices(func(s *vipclient.Services) uint64 { return s.Copies.Refused })),
 		metric.Counter("headgate_vip_uncopied_flows_total",
-			"TCP connections that arrived in mid-stream without a copy; some of them are cut.",
+			"Open TCP connections that this host took over without a copy of their conntrack entry; some of them are cut.",
 			fromServices(func(s *vipclient.Services) uint64 { return s.Uncopied })),
 		// If source NAT uses this host's own address, the backend keeps responding to this host, even after a peer has taken over.
 		metric.Counter("headgate_vip_unprotected_flows_total",
-			"Connections that got the address of this host as source, so that a failover cuts them (vip.snat).",
+			"Connections that a failover would cut, because source NAT gave them this host's own address (vip.snat).",
 			fromServices(func(s *vipclient.Services) uint64 { return s.Unprotected })),
 		metric.Gauge("headgate_vip_pinned_flows",
-			"Flows of direct server return that all hosts remember, because their hash points to another node since the nodes changed.",
+			"Flows with direct server return that all hosts pin to their node, because a change of the nodes would otherwise move them.",
 			fromServices(func(s *vipclient.Services) uint64 { return uint64(s.Pinned) })),
 		metric.Counter("headgate_vip_unrecorded_packets_total",
-			"Packets of direct server return that found the flow table of their port full; a change of nodes may cut their connections.",
+			"Packets with direct server return that were not recorded, because the flow table of their port was full; "+
+				"a change of nodes may cut their connections.",
 			fromServices(func(s *vipclient.Services) uint64 { return s.Unrecorded })),
 		metric.Counter("headgate_vip_rule_flushes_total",
 			"How often another program removed the nftables rules of the services.",
@@ -211,7 +213,7 @@ func failureDetectionMetrics() metric.Table[vipclient.Status] {
 	return metric.Table[vipclient.Status]{
 		// While this process is paused, it reads no heartbeats. It must not conclude from that gap that its peers are dead.
 		metric.Counter("headgate_detect_stalls_total",
-			"How often the detectors found this process stalled, and paused failure detection.",
+			"How often failure detection was paused because the VIP process had stalled.",
 			func(s vipclient.Status) float64 { return float64(s.DetectorStalls) }),
 		metric.CounterVec("headgate_detect_deaths_total",
 			"Times that the other host was declared dead (crashed, silent).",

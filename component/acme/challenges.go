@@ -62,7 +62,7 @@ func (c *challenges) syncTokens(ctx context.Context) error {
 		return nil
 	}
 	if err := c.setTokens(ctx, tokens); err != nil {
-		return fmt.Errorf("the proxy does not take the token: %w", err)
+		return fmt.Errorf("the challenge token cannot be sent to the proxy: %w", err)
 	}
 	c.sentTokens = tokens
 	c.sentAt = time.Now()
@@ -129,7 +129,7 @@ func listenForHandshakes(path string) (*net.UnixListener, error) {
 		return nil, fmt.Errorf("listen for TLS-ALPN-01: %w", err)
 	}
 	if err := os.Chmod(path, 0o666); err != nil {
-		return nil, errors.Join(fmt.Errorf("open the socket of TLS-ALPN-01 to the proxy: %w", err), listener.Close())
+		return nil, errors.Join(fmt.Errorf("set the mode of the TLS-ALPN-01 socket: %w", err), listener.Close())
 	}
 	return listener, nil
 }
@@ -213,7 +213,7 @@ func (c *challenges) completeHandshake(ctx context.Context, client net.Conn, hel
 			name := strings.ToLower(h.ServerName)
 			challenge := c.activeChallenge(c.store.Get(name))
 			if challenge.Type != acme.ChallengeTypeTLSALPN01 {
-				return nil, errors.New("the name has no challenge")
+				return nil, errors.New("no TLS-ALPN-01 challenge is pending for this hostname")
 			}
 			return acmez.TLSALPN01ChallengeCert(
 				acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: name}, KeyAuthorization: challenge.KeyAuthorization})

@@ -158,7 +158,7 @@ func (f failure) suggestedFix() string {
 	case errors.Is(f.err, errAccountClosed):
 		return "the CA has closed this gateway's account; ask the administrator to run headgate certificates new-account"
 	case errors.Is(f.err, errRegistration) && f.kind() == acme.ProblemTypeUnauthorized:
-		return "the CA does not create an account; ask the administrator to check acme.eab"
+		return "the CA refuses to create an account; ask the administrator to check acme.eab"
 	case f.findPrivateLink() != "":
 		return "ask the administrator to open that link, which headgate certificates shows"
 	}
@@ -166,9 +166,9 @@ func (f failure) suggestedFix() string {
 	case acme.ProblemTypeCAA:
 		return "add this CA to the CAA records of the domain"
 	case acme.ProblemTypeRejectedIdentifier:
-		return "write a name that this CA issues for, or name a Secret of your own"
+		return "use a hostname that this CA accepts, or provide your own certificate in a Secret"
 	case acme.ProblemTypeRateLimited:
-		return "it is tried again when the CA allows"
+		return "the order is retried when the CA's rate limit allows it"
 	case acme.ProblemTypeBadCSR, acme.ProblemTypeBadPublicKey:
 		return "if the CA demands another type of key, ask the administrator to set acme.keyType"
 	case acme.ProblemTypeExternalAccountRequired:

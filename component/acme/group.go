@@ -196,7 +196,7 @@ func (g *groupView) sendAndMerge(ctx context.Context, host string, req request) 
 		return resp, err
 	}
 	if json.Unmarshal(text, &resp) != nil {
-		return resp, errors.New("its answer is not understood")
+		return resp, errors.New("its response cannot be decoded")
 	}
 	if resp.Record != nil {
 		theirs, err := replica.Parse(resp.Record)

@@ -5,10 +5,10 @@ import "headgate/internal/metric"
 func metricTable() metric.Table[*Manager] {
 	return metric.Table[*Manager]{
 		metric.GaugeVec("headgate_acme_certificates",
-			"Names whose certificates ACME provides, by state: valid, pending, failing. It needs acme.email.",
+			"Hostnames that get their certificates from ACME, by state: valid, pending, failing. This metric needs acme.email.",
 			[]string{"state"}, (*Manager).emitCertificateCounts),
 		metric.CounterVec("headgate_acme_orders_total",
-			"Orders that this host has completed, by result: issued, failed.",
+			"Certificate orders that this host has completed, by result: issued, failed.",
 			[]string{"result"}, (*Manager).emitOrderCounts),
 	}
 }

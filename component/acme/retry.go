@@ -60,7 +60,7 @@ func (s *scheduler) retryIfCauseChanged(waiting []*replica.Record, now time.Time
 		case canCompareDNS && lookup.pointsHere && !failedWith.PointedHere:
 			reason = "DNS now points at this gateway"
 		case canCompareDNS && addressesChanged && count.speculative < maxSpeculativeRetries:
-			reason = "the name has other addresses in DNS"
+			reason = "the DNS addresses of the hostname have changed"
 			count.speculative++
 		default:
 			continue

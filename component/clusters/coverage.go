@@ -76,7 +76,8 @@ func (c coverage) describe(cluster *snapshot.Cluster, details *Details) {
 		services[key] = true
 		switch {
 		case !cluster.Covers(key.Namespace):
-			missing[key] = Missing{Service: key.String(), Why: "the cluster's entry does not list the namespace", HomeOnly: true}
+			missing[key] = Missing{Service: key.String(), HomeOnly: true,
+				Why: "the cluster's entry in headgate.yaml does not list the namespace"}
 		case !cluster.Home && servicePort.HomeOnlyReason != "":
 			missing[key] = Missing{Service: key.String(), Why: servicePort.HomeOnlyReason, HomeOnly: true}
 		default:

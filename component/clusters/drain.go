@@ -65,7 +65,8 @@ type drainInput struct {
 
 func (m *Manager) drainOperation() api.Operation {
 	return api.Read("getClusterDrain", "GET /clusters/{name}/drain",
-		"What each host still has in a cluster. Idle keepalive connections count as busy until a second after the first call.", m.drainStatus)
+		"The requests, connections and sessions that each host still has open to a cluster. "+
+			"Idle keepalive connections count as busy until a second after the first call.", m.drainStatus)
 }
 
 func (m *Manager) drainStatus(ctx context.Context, in drainInput) (Drain, error) {

@@ -140,7 +140,7 @@ func (h handshake) clientConfig(serverName string) *tls.Config {
 		ServerName: serverName, MinVersion: h.version, MaxVersion: h.version, InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if !bytes.Equal(s.PeerCertificates[0].Raw, h.certificate.Chain[0]) {
-				return errors.New("nginx presents another certificate")
+				return errors.New("nginx does not present the expected certificate")
 			}
 			return nil
 		},

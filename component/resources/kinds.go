@@ -61,7 +61,7 @@ func kinds() []kind {
 		},
 		{
 			name: "shared-dict", alert: "HeadgateLowOnSharedMemory", unit: admin.UnitBytes, lowPercent: 85, measure: (*sample).sharedDicts,
-			remedy: "look up what fills this dict in docs/operations/sizing.md",
+			remedy: "see docs/operations/sizing.md for the data that this shared memory zone holds",
 		},
 		{
 			name: "store", alert: "HeadgateLowOnStore", lowPercent: 80,

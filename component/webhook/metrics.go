@@ -51,7 +51,7 @@ func metricTable() metric.Table[*Server] {
 				}
 			}),
 		metric.Counter("headgate_webhook_strangers_total",
-			"Requests to the webhook without its secret path.",
+			"Requests to the webhook that did not use its secret URL path.",
 			func(s *Server) float64 { return float64(s.metrics.unauthorized.Load()) }),
 	}
 }

@@ -287,7 +287,7 @@ groups:
         expr: 100 * headgate_resource_used{resource="shared-dict"} / headgate_resource_limit >= 85
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "The host is low on shared-dict ({{ $labels.name }}). Run headgate status, then look up what fills this dict in docs/operations/sizing.md."}
+        annotations: {summary: "The host is low on shared-dict ({{ $labels.name }}). Run headgate status, then see docs/operations/sizing.md for the data that this shared memory zone holds."}
       - alert: HeadgateLowOnStore
         expr: 100 * headgate_resource_used{resource="store"} / headgate_resource_limit >= 80
         for: 2m

@@ -121,8 +121,9 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 }
 
 func (m *migration) initConfigFile() error {
-	m.configFile.SetIfValid("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
-	whyStatus := "only the new objects have headgate's class, so headgate overwrites no status of the old gateway"
+	m.configFile.SetIfValid("kubeconfig",
+		"the file in which 'headgate init' stores this edge host's credentials for the cluster", "/etc/headgate/kubeconfig")
+	whyStatus := "headgate writes a status only to the new objects, because only they have its class"
 	if m.InPlace != nil {
 		whyStatus = "headgate writes no status for a class or a Gateway that has shadow: true"
 	}

@@ -30,16 +30,19 @@ func (m *migration) writeAdoption() error {
 	}
 	m.reportUnusedAddresses()
 	m.configFile.SetIfValid("followOldGateway",
-		"routes fail closed if the old gateway's access rules change later; remove this key before you uninstall the old gateway", "true")
+		"with this key, routes fail closed if the old gateway's access rules change later; "+
+			"remove the key before you uninstall the old gateway", "true")
 	m.sharePublishedAddresses()
 	m.configFile.IngressClasses = m.Adoption.Classes
 	m.configFile.Gateways = m.Adoption.Gateways
 	m.configFile.Policies = m.Adoption.Policies
 	err := errors.Join(
 		m.configFile.WriteList("ingressClasses",
-			"the classes that are served in place; the key except lists the Ingresses that are copied, or were not reachable"),
-		m.configFile.WriteList("gateways", "the Gateways that have addresses on the edge hosts"),
-		m.configFile.WriteList("policies", "the EdgePolicies for unchanged objects, and the objects of the old gateway that they replace"),
+			"headgate serves the existing Ingresses of these classes; it skips those under except, "+
+				"which were copied to routes or were not reachable"),
+		m.configFile.WriteList("gateways", "headgate serves these existing Gateways, at the given addresses of the edge hosts"),
+		m.configFile.WriteList("policies", "these entries attach EdgePolicies to your existing routes without editing them; "+
+			"the key replaces names the objects or annotations of the old gateway that each policy replaces"),
 	)
 	if err != nil {
 		return err
@@ -160,7 +163,8 @@ func (m *migration) planInPlace(applyCommand string) {
 		m.addStep("Stop the old controller from writing statuses, but keep it running. Otherwise the two controllers overwrite each other's " +
 			"addresses. For Traefik, turn off providers.kubernetesIngress.publishedService in its chart.")
 		m.addStep("Move the clients: install the new headgate.yaml on each edge host, and restart headgate. It now writes its address into "+
-			"the status of your objects, and external-dns follows. Without external-dns, change the DNS records yourself."+pinnedRecordsNote,
+			"the status of your objects, and external-dns updates the DNS records. Without external-dns, "+
+			"change the DNS records yourself."+pinnedRecordsNote,
 			"install -m 644 headgate.yaml /etc/headgate/headgate.yaml", "systemctl restart headgate", "headgate status --wait")
 	} else {
 		commands := []string{"headgate status --wait"}
@@ -177,8 +181,8 @@ func (m *migration) planInPlace(applyCommand string) {
 		m.addStep("Move the clients: run this command again with --take-over --force, and follow its plan.")
 	}
 	m.planDetaching()
-	m.addStep("When the old gateway gets no more requests, uninstall it. Keep your Ingresses, routes and Gateways, the Secrets that they " +
-		"name, and the CRDs of the old gateway as long as a chart creates such objects.")
+	m.addStep("When the old gateway gets no more requests, uninstall it. Keep your Ingresses, routes and Gateways, " +
+		"and the Secrets that they name. Keep the CRDs of the old gateway as long as a chart creates objects of those kinds.")
 	m.report.Rollback = []report.Step{
 		{Text: "Set shadow: true for each class and Gateway in headgate.yaml, and restart headgate. It keeps serving, but writes no status."},
 		{Text: "Let the old controller write statuses again, or point the DNS records back at it. Your objects were never changed."},

@@ -13,8 +13,8 @@ import (
 	"headgate/migrate/report"
 )
 
-const pinnedRecordsNote = " Some DNS records do not move automatically: those from external-dns's target annotation, " +
-	"and those from its hostname annotation on the old gateway's Service. Point them at headgate before you delete that Service."
+const pinnedRecordsNote = " DNS records do not move automatically if they come from a target annotation of external-dns, " +
+	"or from a hostname annotation on the old gateway's Service. Point them at headgate before you delete that Service."
 
 func (m *migration) addStep(text string, commands ...string) {
 	m.report.Plan = append(m.report.Plan, report.Step{Text: text, Lines: commands})
@@ -63,7 +63,7 @@ func (m *migration) gatewayCRDsInstruction() string {
 func (m *migration) planWithConvertedRoutes(applyCommand string) {
 	// The user runs `headgate migrate` twice: first to try headgate beside the old gateway, and then with --take-over to move the clients.
 	if m.TakeOver {
-		text := "Move the clients. external-dns now reads the new routes, if its sources include their kinds, such as gateway-httproute. " +
+		text := "Move the clients. external-dns now reads the new routes, if it has a source for their kind, such as gateway-httproute. " +
 			"Delete the old routes so that their records move, or change the records yourself." + pinnedRecordsNote
 		if m.HasAddresses { // an original Gateway asks for a specific IP address
 			text += " The new Gateways request the addresses of the old ones. " +

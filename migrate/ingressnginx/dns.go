@@ -120,7 +120,7 @@ func (m *migration) planDNSRecords() {
 	m.planConfiguredClients()
 	external := slices.DeleteFunc(m.dnsTargets(), func(target string) bool { return m.isOldAddress(target) || m.isNameOfController(target) })
 	if len(external) > 0 {
-		subject := "Point the record, router or tunnel behind " + strings.Join(external, ", ")
+		subject := "Point the DNS record, router or tunnel for " + strings.Join(external, ", ")
 		m.addStep(Step{Text: subject + " at " + strings.Join(m.finalAddresses(), ", ") + "."}, Step{Text: subject + " back at ingress-nginx."})
 	}
 }

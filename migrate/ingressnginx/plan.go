@@ -159,7 +159,8 @@ func (m *migration) planClientCutover() {
 	default: // the user has not chosen, so describe both ways
 		m.planDNSChange()
 		m.planAddressTakeover(
-			"Skip this step if you change DNS. To keep the old address instead, add it to vip.addresses and " + m.addressSettingName() +
+			"Skip this step if you change the DNS records. To keep the old address instead, " +
+				"add it to vip.addresses and " + m.addressSettingName() +
 				", and restart headgate-vip and headgate. ")
 	}
 }

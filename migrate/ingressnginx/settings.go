@@ -24,7 +24,8 @@ func (m *migration) configure() error {
 }
 
 func (m *migration) deriveKeys() {
-	m.setKey("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
+	m.setKey("kubeconfig",
+		"the file in which 'headgate init' stores this edge host's credentials for the cluster", "/etc/headgate/kubeconfig")
 	m.setNamespaces()
 	if m.class != nil {
 		m.setClass()

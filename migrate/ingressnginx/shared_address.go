@@ -74,7 +74,7 @@ func (m *migration) addSharedPool(controllers ...*migration) error {
 	m.file.LoadBalancer.Pools = []config.Pool{
 		{Name: sharedPool, Addresses: sortedUnique(addresses), AutoAssign: new(false), Namespaces: sortedUnique(namespaces)},
 	}
-	return m.file.WriteList("loadBalancer.pools", "for the Services that share the address of ingress-nginx")
+	return m.file.WriteList("loadBalancer.pools", "this pool is for the Services that share the address of ingress-nginx")
 }
 
 func (m *migration) reviewSharedAddress() {

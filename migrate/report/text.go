@@ -140,7 +140,7 @@ func (p *Page) Text() []byte {
 		out.writeCauses(causes, level)
 	}
 	out.writeUnchangedRoutes(p.Routes)
-	title := "Annotations in use that have limits"
+	title := "Annotations in use that work differently in headgate"
 	for _, a := range p.Annotations {
 		if a.Difference == "" {
 			continue

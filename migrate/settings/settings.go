@@ -146,7 +146,7 @@ func (f *File) Text(generator string) ([]byte, error) {
 		parent.Content = append(parent.Content, key, value)
 	}
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "# Written by %s.\n# The comment above each key is its origin.\n\n", generator)
+	fmt.Fprintf(&b, "# Written by %s.\n# The comment above each key says where its value comes from.\n\n", generator)
 	encoder := yaml.NewEncoder(&b)
 	encoder.SetIndent(2)
 	if err := errors.Join(encoder.Encode(root), encoder.Close()); err != nil {

@@ -27,7 +27,7 @@ type historyInput struct {
 type changeInput struct {
 	nameInput
 	DryRun      bool   `query:"dryRun" doc:"Check and compare, but change nothing."`
-	Force       bool   `query:"force" doc:"Accept that objects get errors, such as a Service that does not exist yet."`
+	Force       bool   `query:"force" doc:"Make the change even if it causes errors, such as a missing Service."`
 	IfMatch     string `header:"If-Match" doc:"Only if the manifest has this ETag, which is its version in quotes."`
 	IfNoneMatch string `header:"If-None-Match" doc:"With *: only if the manifest does not exist."`
 }
@@ -60,12 +60,12 @@ type versionPage = api.Page[manifeststore.Version]
 // It is safe to call Operations on a zero Service, because only the handlers use the fields.
 func (s *Service) Operations() []api.Operation {
 	return []api.Operation{
-		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.",
+		api.Read("diff", "POST /diff", "The changes that adding or replacing these objects would cause, in the format of `headgate diff`.",
 			s.preview).WithRole(api.Admin),
 		api.Read("listManifests", "GET /manifests", "The applied manifests, as `headgate get`.", s.list),
 		api.Read("getManifest", "GET /manifests/{name}", "A manifest without the values of its Secrets, and its ETag.",
 			s.get).WithRole(api.Admin),
-		api.Read("listManifestVersions", "GET /manifests/{name}/versions", "The versions that are kept of a manifest, newest first.", s.history),
+		api.Read("listManifestVersions", "GET /manifests/{name}/versions", "The stored versions of a manifest, newest first.", s.history),
 		api.Write("applyManifest", "PUT /manifests/{name}", "Create or replace a manifest: Kubernetes objects in YAML or JSON.", s.put),
 		api.Write("deleteManifest", "DELETE /manifests/{name}", "Stop serving a manifest.", s.remove),
 		api.Write("rollbackManifest", "POST /manifests/{name}/rollback", "Serve an earlier version of a manifest again.", s.rollback),

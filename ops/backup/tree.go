@@ -148,7 +148,7 @@ func statEntry(file *os.File, path string) (Entry, error) {
 func readContent(file *os.File, limit int) ([]byte, error) {
 	content, err := io.ReadAll(io.LimitReader(file, int64(limit)+1))
 	if err == nil && len(content) > limit {
-		return nil, fmt.Errorf("with %s, the files exceed the limit of %d MiB; move large files elsewhere", file.Name(), MaxBytes>>20)
+		return nil, fmt.Errorf("adding %s takes the backup over the limit of %d MiB; move large files elsewhere", file.Name(), MaxBytes>>20)
 	}
 	return content, err
 }

@@ -61,7 +61,7 @@ func (p *Plan) addLine(line string) string {
 		return "because they are not requests in a known format"
 	}
 	if !slices.Contains(p.Methods, e.method) {
-		return "because --methods does not have their method"
+		return "because their method is not listed in --methods"
 	}
 	path, _, _ := strings.Cut(e.target, "?")
 	if decoded, err := url.PathUnescape(path); err == nil {

@@ -63,7 +63,7 @@ func Run(ctx context.Context, plan *Plan, o Options) (Report, error) {
 	if o.NewCluster != "" {
 		plan.Note("old is cluster %s, and new is cluster %s", o.OldCluster, o.NewCluster)
 	} else if o.Old == o.New {
-		plan.Note("both addresses are the same, so this proves nothing")
+		plan.Note("both addresses are the same, so the gateway is compared with itself")
 	}
 	verdicts := r.compareAll(ctx, requests)
 	report := summarize(requests, verdicts, o.Ignore)

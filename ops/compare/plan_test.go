@@ -180,7 +180,7 @@ func TestFromLog(t *testing.T) {
 		// The two lines in an unknown format are the controller's own message, and the bytes of a TLS handshake. The empty line is not counted.
 		"other lines": {
 			shopOnly, logLine("DELETE /a", "") + "I1226 10:00:00 controller.go:1] reloading {\n\n" + logLine(`\x16\x03`, ""), []string{
-				"log: lines left out because --methods does not have their method: 1",
+				"log: lines left out because their method is not listed in --methods: 1",
 				"log: lines left out because they are not requests in a known format: 2",
 			},
 		},

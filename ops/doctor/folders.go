@@ -160,7 +160,7 @@ func (r *checker) checkDiskSpace(path string) {
 	lacksInodes := s.Files > 0 && s.Ffree < minFreeInodes // A file system without a limit on inodes reports 0 files.
 	switch {
 	case free < minFreeSpace || lacksInodes:
-		r.fail("%d MiB and %d files are left for %s: the state log cannot be written", mib(free), s.Ffree, path).
+		r.fail("%d MiB and %d inodes are left for %s: the state log cannot be written", mib(free), s.Ffree, path).
 			fix("make room on the file system of " + path)
 	case free < neededForLog:
 		r.warn("%d MiB are left for %s; a full state log needs %d MiB while it is compacted", mib(free), path, mib(neededForLog)).

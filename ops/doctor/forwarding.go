@@ -50,7 +50,7 @@ func (r *checker) checkForwarding(ctx context.Context) {
 	if serviceStatus.Unprotected > 0 && hasOtherHosts {
 		r.warn("%d connections have reached pods from an address of this host, so a failover would have cut them",
 			serviceStatus.Unprotected).
-			fix("let the nodes route the shared addresses to their owner, then write vip.snat: vip")
+			fix("make the nodes route the shared addresses to the edge host that owns them, then write vip.snat: vip")
 	}
 	// On a host with VIPs, checkVIPs reports the health conditions of the services. Otherwise report them here.
 	if !r.Config.UsesVIPs() {

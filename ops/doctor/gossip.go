@@ -115,7 +115,8 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 		supportsEdgePolicies := slices.Contains(strings.Fields(string(m.Meta)), gossip.KnowsPolicies)
 		if featuresAreKnown && !supportsEdgePolicies {
 			r.warn(
-				"%s runs a release that is too old for EdgePolicies: it serves an Ingress with headgate.io/policies without their access control",
+				"%s runs a release that is too old for EdgePolicies: it serves an Ingress with headgate.io/policies, "+
+					"but does not enforce those policies",
 				m.Name).
 				fix("upgrade headgate on " + m.Name + ", and restart headgate and headgate-vip there, before any object names a policy")
 		}

@@ -60,7 +60,7 @@ func (r *checker) reportMTU(p peer, measured int, err error) {
 		r.warn("the path MTU to %s is not measured: %v", p, err).fix("ping " + p.address.Addr().String())
 	case measured == 0:
 		r.warn("%s answers no ping: the path MTU is not known", p).
-			fix("ping " + p.address.Addr().String() + "; let ICMP through, the kernel needs it to learn the MTU")
+			fix("ping " + p.address.Addr().String() + "; allow ICMP, because the kernel needs it to learn the MTU")
 	case measured < wanted:
 		advice := fmt.Sprintf("write gossip.mtu: %d on all hosts, or fix the MTU on the path", measured)
 		if measured < minGossipMTU {

@@ -68,7 +68,8 @@ func (r *checker) checkProxy(ctx context.Context) {
 	case isConfErr:
 		r.fail("%v", err).fix(r.fixForNginxError(confErr.Message))
 	default:
-		r.fail("trying the configuration: %v", err).fix("check whether there is room in " + os.TempDir() + " and " + nginx.Binary + " -V runs")
+		r.fail("the nginx configuration cannot be tested: %v", err).
+			fix("check whether there is room in " + os.TempDir() + " and " + nginx.Binary + " -V runs")
 	}
 }
 
@@ -177,7 +178,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 	if dropPrivileges {
 		err := errors.Join(os.Chown(paths.ProxyDir, nginxAccount.UID, nginxAccount.GID), os.Chown(paths.Temp, nginxAccount.UID, nginxAccount.GID))
 		if err != nil {
-			return fmt.Errorf("give nginx its folders: %w", err)
+			return fmt.Errorf("make nginx's user the owner of its folders: %w", err)
 		}
 	}
 	processConfig.Sockets = layout.Sockets()

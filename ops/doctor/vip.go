@@ -328,7 +328,7 @@ func (c vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, 
 		c.ok("%s is on host %s (hardware address %s)", ip, name, mac)
 		return
 	}
-	fix := fmt.Sprintf("take %s off the machine with the hardware address %s, or write another address into vip", ip, mac)
+	fix := fmt.Sprintf("take %s off the machine with the hardware address %s, or configure another VIP", ip, mac)
 	// findPeerByMAC recognizes a peer only if its gossip address is on this link. If the hosts gossip over a separate management network,
 	// the responder may still be a peer, so the finding is only a warning.
 	addresses, _ := link.Addrs()    // after an error, every peer counts as being on another network

@@ -23,7 +23,8 @@ func (e *explainer) chooseClass() (model.Class, bool) {
 	}
 	for _, other := range servingClasses {
 		if other.Name != chosen {
-			e.addHint("class %s has host %s on %s; --address %[3]s explains a request there", other.Name, e.input.hostName(), other.Addresses[0])
+			e.addHint("class %s has host %s on %s; use --address %[3]s to explain a request to that address",
+				other.Name, e.input.hostName(), other.Addresses[0])
 		}
 	}
 	if chosen != "" && e.sharedAddressesHaveHost() {

@@ -126,7 +126,7 @@ func (e *explainer) explainClientRefused(address string) {
 		e.addHint("the client IP was supplied by a trusted proxy; the connection itself comes from %s", e.Request.Client)
 	}
 	if e.input.clientOmitted {
-		e.addHint("no client was named, so an unassigned address was used; --client names one")
+		e.addHint("no client IP was given, so an unassigned address was used; set one with --client")
 	}
 }
 

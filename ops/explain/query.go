@@ -151,7 +151,7 @@ func (p *parsedQuery) parseHeaders(lines []string) error {
 	}
 	for _, text := range append([]string{p.method, p.target}, p.header...) {
 		if strings.ContainsAny(text, "\r\n") {
-			return invalidQuery("%q holds a line end", text)
+			return invalidQuery("%q contains a line break", text)
 		}
 	}
 	return nil

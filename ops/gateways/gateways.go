@@ -106,8 +106,8 @@ type Route struct {
 
 // Query filters the list of Gateways.
 type Query struct {
-	Name   string `query:"name" doc:"Only the Gateways of a namespace, or one: namespace/name."`
-	Routes int    `query:"routes" doc:"Most routes to list for each Gateway; all by default."`
+	Name   string `query:"name" doc:"List only the Gateways of this namespace, or the one Gateway namespace/name."`
+	Routes int    `query:"routes" doc:"Maximum number of routes to list for each Gateway; all by default."`
 }
 
 func summarizeConditions(conditions []metav1.Condition, requiredType string) Verdict {

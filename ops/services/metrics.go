@@ -19,7 +19,7 @@ func fromTraffic(emitSeries func(*Traffic, metric.Emit)) func(Service, metric.Em
 func metricTable() metric.Table[List] {
 	return metric.Table[List]{
 		metric.GaugeVec("headgate_service_ready_peers",
-			"Endpoints of a TCP or UDP port that neither drain nor fail their health check.",
+			"Endpoints of a TCP or UDP port that are not draining and are not failing their health check.",
 			portLabels(), perPort(func(s Service, emit metric.Emit) { emit(float64(s.Ready)) })),
 		metric.GaugeVec("headgate_service_direct_return",
 			"1 for a port with direct server return, 0 for a port that requests it but does not get it. Other ports have no series.",

@@ -99,6 +99,7 @@ func writeBGP(b *bytes.Buffer, bgp config.BGP) {
 	if len(bgp.Peers) == 0 {
 		return
 	}
-	b.WriteString("\n# The routers, and what is announced to them. With 'bfd: true' on a peer, that router drops a dead host within 200 ms.\n")
+	b.WriteString("\n# The routers, and the addresses that are announced to them. With 'bfd: true' on a peer, " +
+		"that router drops a dead host within 200 ms.\n")
 	writeSection(b, "bgp", bgp)
 }

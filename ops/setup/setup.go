@@ -166,12 +166,13 @@ func RenderConfig(cfg config.Config) []byte {
 	if cfg.Kubeconfig != "" {
 		fmt.Fprintf(&b, "# The cluster to read. A renewed file is used without a restart.\nkubeconfig: %s\n", config.Quote(cfg.Kubeconfig))
 	} else if cfg.Standalone {
-		b.WriteString("# No cluster and no folder: 'headgate apply -f FILE' says what is served.\nstandalone: true\n")
+		b.WriteString("# This host reads no cluster and no folder. " +
+			"It serves the objects that you store with 'headgate apply -f FILE'.\nstandalone: true\n")
 	} else {
 		fmt.Fprintf(&b, "# The folders of manifests to serve. They are watched.\nmanifests: %s\n", config.QuoteList(cfg.Manifests))
 	}
 	b.WriteString(`
-# An Ingress is served if its class has the controller headgate.io/ingress. To also serve what ingress-nginx serves:
+# An Ingress is served if its class has the controller headgate.io/ingress. To also serve the Ingresses of ingress-nginx:
 # takeOverIngressNginx: true
 `)
 	if cfg.ACME.Enabled() {
@@ -190,15 +191,16 @@ loadBalancer:
 	}
 	if !cfg.UsesVIPs() {
 		b.WriteString(`
-# To share an address with other hosts: 'headgate init --force' with --vip, --interface and --member.
+# To share an address with other hosts, run 'headgate init --force' with --vip, --interface and --member.
 `)
 		return b.Bytes()
 	}
-	fmt.Fprintf(&b, "\n# Written to the status of every Ingress that is served.\npublish:\n  addresses: %s\n",
+	fmt.Fprintf(&b, "\n# headgate writes these addresses into the status of every Ingress that it serves.\npublish:\n  addresses: %s\n",
 		config.QuoteList(cfg.Publish.Addresses))
 	b.WriteString("\n# The members of the group, including this host, so that the list is the same everywhere.\ngossip:\n")
 	fmt.Fprintf(&b, "  group: %s\n  members: %s\n", config.Quote(cfg.Gossip.Cluster), config.QuoteList(cfg.Gossip.Peers))
-	fmt.Fprintf(&b, "  # The same on all hosts. Whoever has it can take the addresses: mode 0640.\n  keyFile: %s\n",
+	fmt.Fprintf(&b, "  # The group's secret, the same on all hosts. Anyone who has it can take over the VIPs, "+
+		"so keep the file at mode 0640.\n  keyFile: %s\n",
 		config.Quote(cfg.Gossip.KeyFile))
 	if cfg.Gossip.Listen != defaults.Gossip.Listen {
 		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(cfg.Gossip.Listen.String()))
@@ -234,7 +236,7 @@ func writeVIP(b *bytes.Buffer, v, defaults config.VIP) {
 	if len(v.All()) == 0 && v.Interface == "" && v.Listen == defaults.Listen {
 		return // an empty section is invalid
 	}
-	b.WriteString("\n# The addresses: each has one owner, and the next ready host takes it over.\nvip:\n")
+	b.WriteString("\n# The VIPs. One host owns each of them; if that host fails, the next ready host takes over.\nvip:\n")
 	if v.Interface != "" {
 		fmt.Fprintf(b, "  interface: %s\n", config.Quote(v.Interface))
 	}

@@ -33,7 +33,7 @@ func IsTerminal(r io.Reader) bool {
 }
 
 // ErrNoAnswer reports that the input ended, or that the user pressed Ctrl-C, before a question was answered.
-var ErrNoAnswer = errors.New("no answer: nothing is written")
+var ErrNoAnswer = errors.New("the question was not answered, so no file was written")
 
 // A read from a terminal cannot be interrupted, so cancellation leaves a goroutine behind, and the process must exit soon.
 func (t *Terminal) readLine(ctx context.Context) (string, error) {

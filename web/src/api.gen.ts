@@ -230,7 +230,7 @@ export interface Operations {
     };
     response: AcmeImportResult;
   };
-  /** What each host still has in a cluster. Idle keepalive connections count as busy until a second after the first call. */
+  /** The requests, connections and sessions that each host still has open to a cluster. Idle keepalive connections count as busy until a second after the first call. */
   getClusterDrain: {
     method: "GET";
     path: "/clusters/{name}/drain";
@@ -262,7 +262,7 @@ export interface Operations {
     };
     response: ClustersOverview;
   };
-  /** What would change if these objects were added or replaced, in the form of `headgate diff`. */
+  /** The changes that adding or replacing these objects would cause, in the format of `headgate diff`. */
   diff: {
     method: "POST";
     path: "/diff";
@@ -294,7 +294,7 @@ export interface Operations {
     body: undefined;
     response: ManifeststoreManifest;
   };
-  /** The versions that are kept of a manifest, newest first. */
+  /** The stored versions of a manifest, newest first. */
   listManifestVersions: {
     method: "GET";
     path: "/manifests/{name}/versions";

@@ -6,7 +6,7 @@ func newDev() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:    "dev",
 		Short:  "Tools for developing headgate itself",
-		Long:   "dev holds what the quick start, the tests and `make generate` need. Nothing in it belongs on an edge host.",
+		Long:   "dev has the commands that the quick start, the tests and `make generate` need. They are not meant for edge hosts.",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 	}

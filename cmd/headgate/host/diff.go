@@ -19,7 +19,7 @@ func newDiff() *cobra.Command {
 		Long: `diff compares folders of manifests with what the running daemon serves, using that daemon's configuration. It shows which
 hostnames, paths, Service ports, endpoints and certificates would be added (+), changed (~) or removed (-), whether nginx would be
 reloaded and why, and which errors and warnings would appear or disappear. Each detail names the annotation, field or configuration
-key that sets it. Nothing is changed. Of keys, passwords and header values, diff only says that they differ.
+key that sets it. Nothing is changed. For keys, passwords and header values, diff says only that they differ.
 
 The folders replace the daemon's cluster or folders in the comparison. Manifests stored with 'headgate apply' are
 still included. The running proxy validates regular expressions, and the daemon supplies the addresses of ExternalName

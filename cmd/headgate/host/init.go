@@ -52,7 +52,7 @@ func (f *setupFlags) addTo(cmd *cobra.Command) {
 	flags.IntVar(&f.routers.PeerASN, "bgp-peer-asn", 0, "AS `number` of the routers")
 	flags.IntVar(&f.routers.ASN, "bgp-asn", 0, "AS `number` of this host")
 	flags.StringVar(&f.acmeEmail, "acme-email", "",
-		"`address` for Let's Encrypt: turns on automatic certificates, and accepts its terms of service")
+		"email `address` for Let's Encrypt: turns on automatic certificates, and accepts its terms of service")
 	flags.BoolVar(&f.start, "start", false, "also enable and start the systemd units; the cluster must be prepared ('headgate bootstrap')")
 	flags.BoolVar(&f.force, "force", false, "replace an existing configuration, and keep a backup")
 }

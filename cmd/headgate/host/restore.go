@@ -56,7 +56,7 @@ Exit codes:
 	flags := cmd.Flags()
 	flags.BoolVar(&f.dryRun, "dry-run", false, "validate the backup and show what would change, but write nothing")
 	flags.BoolVar(&f.force, "force", false, "replace files that differ from the backup, after saving them")
-	flags.BoolVar(&f.options.SameHost, "same-host", false, "this host replaces the host of the backup, despite another hostname")
+	flags.BoolVar(&f.options.SameHost, "same-host", false, "treat the backup as this host's own, even if it has another hostname")
 	flags.StringVar(&f.options.Name, "name", "", "`name` of this host in the group (default the hostname)")
 	flags.StringSliceVar(&f.addresses, "address", nil, "`addresses` that replace those of the old host (default: from the same subnet)")
 	flags.StringVar(&f.options.Interface, "interface", "", "`interface` for the VIPs (default: the one in the same subnet)")

@@ -24,7 +24,7 @@ func newScrapeConfig() *cobra.Command {
 	f := &scrapeFlags{}
 	cmd := &cobra.Command{
 		Use:   "scrape-config",
-		Short: "Print what Prometheus needs to scrape this host",
+		Short: "Print the Prometheus configuration that scrapes this host",
 		Long: `scrape-config prints a ScrapeConfig of the Prometheus Operator for metrics.remote.listen, and a ConfigMap with the
 certificate to trust. Both are named after this host, so run it on each one. The output holds no secret: it refers to
 a Secret with the key token, or with tls.crt and tls.key.

@@ -33,7 +33,7 @@ func newMigrate(machine Machine) *cobra.Command {
 		Short: "Move from another gateway, MetalLB or keepalived",
 		Long: `migrate finds out which of these run in a cluster, or are in files, folders or standard input (-):
 ` + strings.Join(names, ", ") + `.
-It converts their objects and changes nothing. Files win over the cluster. In folders it follows Kustomize, Flux and Argo CD.
+It converts their objects and changes nothing. Files override the cluster. In folders it follows Kustomize, Flux and Argo CD.
 ingress-nginx, MetalLB and keepalived have commands of their own. It writes these files:
 
   objects.yaml    Gateways, routes and EdgePolicies that can be applied beside the running gateway

@@ -29,7 +29,7 @@ func newMigrateIngressNginx() *cobra.Command {
 		Short: "Prepare the move from ingress-nginx, and report what it changes",
 		Long: `ingress-nginx reads a controller's Deployment or DaemonSet, its ConfigMaps and Service, and its Ingresses: ` +
 			`from a cluster, from files
-and folders, or from standard input (-). Files win over the cluster. In folders it follows Kustomize, Flux and Argo CD, and
+and folders, or from standard input (-). Files override the cluster. In folders it follows Kustomize, Flux and Argo CD, and
 reads the values of a Helm release of ingress-nginx. It changes neither files nor cluster, and writes these files:
 
   headgate.yaml   serves the same Ingresses beside ingress-nginx; a comment gives the origin of each key

@@ -94,7 +94,7 @@ func newRBAC() *cobra.Command {
 		Use:   "rbac",
 		Short: "Print the roles that headgate needs in the cluster",
 		Long: `rbac prints a ServiceAccount and the smallest roles with which headgate works under the given configuration,
-for those who keep them in Git. Each rule has its reason beside it. Everybody else uses 'headgate bootstrap'.
+with the reason for each rule. Use it if you keep the roles in Git. Otherwise use 'headgate bootstrap'.
 
 Run it on an edge host, or pass the hosts' configuration with --config: kubectl apply replaces the roles, and so removes
 every permission that the output lacks. 'headgate bootstrap' applies the roles itself, and only adds permissions.

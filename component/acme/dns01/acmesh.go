@@ -114,7 +114,7 @@ func (a *AcmeSh) call(ctx context.Context, function string, r Record, home strin
 		return fmt.Errorf("acme.dns.acmeSh.credentialsFile: %w", err)
 	}
 	if !plainName.MatchString(r.Name) { // Special characters are unsafe, because the scripts put the name into sed programs and URLs.
-		return errors.New("the name has other characters than letters, digits, - and _")
+		return errors.New("the name contains characters other than letters, digits, - and _")
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()

@@ -246,7 +246,7 @@ func TestPresentFails(t *testing.T) {
 	for want, aliases := range map[string]map[string]string{
 		challengeName + " in the zone example.com.: NOTAUTH": {"*.example.com.": "home.dyndns.test."}, // the provider refuses both places
 		"more than 8 CNAME records":                          {challengeName: challengeName},          // a loop
-		"other characters":                                   {challengeName: `a\;b.example.com.`},    // the target has a semicolon
+		"characters other than":                              {challengeName: `a\;b.example.com.`},    // the target has a semicolon
 	} {
 		solver, _ := (&fakeDNS{aliases: aliases, writableZone: "other.test."}).solver(config.ACMEDNS{})
 		if err := solver.Present(t.Context(), challenge); err == nil || !strings.Contains(err.Error(), want) {

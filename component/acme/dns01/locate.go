@@ -39,7 +39,7 @@ func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Rec
 	if plainName.MatchString(target) {
 		atTarget, err = l.locate(ctx, target, aliasesLeft-1)
 	} else {
-		err = errors.New("its CNAME has other characters than letters, digits, - and _")
+		err = errors.New("its CNAME contains characters other than letters, digits, - and _")
 	}
 	atName, isWildcard := l.locationUnderWildcard(ctx, name, target)
 	switch {

@@ -71,7 +71,7 @@ func Read(dir string) ([]*Record, error) {
 func readAll(dir string, read func(path string) (*Record, error)) (records []*Record, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read the folder of ACME: %w", err)
+		return nil, fmt.Errorf("read the folder of ACME certificates: %w", err)
 	}
 	for _, e := range entries {
 		if filepath.Ext(e.Name()) != ".json" {

@@ -199,7 +199,7 @@ func (c *Cluster) Write(ctx context.Context, store *replica.Store, recordName st
 			return c.wrapError("read", getErr)
 		}
 		if theirs.Type != secretType {
-			return fmt.Errorf("the Secret %s/%s belongs to somebody else; remove it, or write another acme.secretNamespace",
+			return fmt.Errorf("the Secret %s/%s was not created by headgate; remove it, or write another acme.secretNamespace",
 				c.namespace, theirs.Name)
 		}
 		c.mergeSecret(theirs, store)

@@ -200,7 +200,7 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		wantedKubeconfig := k.wantedKubeconfig()
 		if lostHome := k.overwrittenHome(wantedKubeconfig); lostHome != "" {
 			if err := k.recordHome(ctx, lostHome); err != nil {
-				return fmt.Errorf("record again that cluster %s is the primary cluster: %w", lostHome, err)
+				return fmt.Errorf("restore cluster %s as the group's primary cluster: %w", lostHome, err)
 			}
 			continue
 		}

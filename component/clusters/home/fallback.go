@@ -146,7 +146,8 @@ func (f *fallback) run(ctx context.Context) error {
 	}
 	f.saver.Request(f.save) // With only one cluster, this removes a leftover copy.
 	if err := f.saver.RunUntilFailure(ctx); err != nil {
-		return fmt.Errorf("the copy of the primary cluster cannot be saved, so after a restart all clusters would wait for it: %w", err)
+		return fmt.Errorf("the copy of the primary cluster cannot be saved, "+
+			"so after a restart no cluster's changes would be applied until the primary cluster can be read: %w", err)
 	}
 	return nil
 }

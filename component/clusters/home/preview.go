@@ -137,7 +137,8 @@ func (k *Coordinator) presentState() (gatewayState, []Loss) {
 	lastGood, _ := lastgood.Read(k.host.Paths.LastGood) // The daemon reports a damaged file elsewhere.
 	onlyAddresses := gatewayState{objects: &snapshot.Snapshot{}, result: &compose.Result{Model: &model.Model{}, Leases: lastGood.Leases}}
 	return onlyAddresses, []Loss{{Kind: "unknown", Message: "this host has not read the present primary cluster since its start, " +
-		"and has no copy of it. It cannot compare routes and checks, or carry over sticky sessions: prefer another host of the group"}}
+		"and has no copy of it. It cannot compare routes and access control, or carry over sticky sessions: " +
+		"run the command on another host of the group if you can"}}
 }
 
 // renameNodesForNewHome returns the table of node reachability with the node names that apply after the change. Nodes of the home have no

@@ -96,11 +96,12 @@ func readStoredHome(path string) (*storedHome, error) {
 func (s storedHome) validate(currentScope, currentRulesDigest string, isConfigured func(kubeconfig string) bool) error {
 	switch {
 	case s.Scope != currentScope:
-		return errors.New("the copy was made by a newer version of headgate, or for other namespaces or kinds of objects")
+		return errors.New("the stored copy was made by a newer version of headgate, or for other namespaces or kinds of objects")
 	case !isConfigured(s.Objects.Kubeconfig):
-		return fmt.Errorf("the copy was read with %s, which the configuration no longer lists", s.Objects.Kubeconfig)
+		return fmt.Errorf("the stored copy comes from the cluster of kubeconfig %s, "+
+			"which is no longer in the configuration", s.Objects.Kubeconfig)
 	case s.RulesDigest != currentRulesDigest:
-		return errors.New("the copy does not match the routes that the proxy serves")
+		return errors.New("the stored copy does not match the routes that the proxy serves")
 	}
 	return nil
 }

@@ -152,7 +152,7 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	l.apply(append(objects, ingress("away", acmeAnnotation, "away.example.com", "refused.example.com", "*.all.example.com"),
 		ingress("plain", "", "plain.example.com"))...)
 	h.awaitProblem("CertificateNotIssued", "away.example.com", "connection refused", "resolves to "+l.Address(backendIP).String(), "port 80")
-	h.awaitProblem("refused.example.com", "forbidden", "write a name that this CA issues for")
+	h.awaitProblem("refused.example.com", "forbidden", "use a hostname that this CA accepts")
 	h.awaitProblem("*.all.example.com", "acme.wildcards")
 	l.awaitResponse(h.Address, "http://away.example.com/", "200 app")
 	checkOtherCommands(l)

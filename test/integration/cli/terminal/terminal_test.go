@@ -269,7 +269,7 @@ func TestAbortingAPrompt(t *testing.T) {
 			s.typeText("edge.kubeconfig\n")
 			s.expectOutput(vipsPrompt)
 			s.typeText(key)
-			s.expectOutput("no answer: nothing is written")
+			s.expectOutput("the question was not answered, so no file was written")
 			s.expectExit(1)
 			assertDirEmpty(t, dir)
 		})
