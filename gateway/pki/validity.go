@@ -19,20 +19,55 @@ func validityOf(c *x509.Certificate) Validity {
 	return Validity{Subject: c.Subject.String(), NotBefore: c.NotBefore, NotAfter: c.NotAfter}
 }
 
-// LastCA returns the CA of a valid bundle that expires last. The others do not count, because an old CA stays beside its successor.
+// LastCA returns the CA with whose expiry a valid bundle stops verifying anything. An old CA that stays beside its successor does not
+// count. A root does not succeed its own intermediate, so the two end with the earlier one.
 func LastCA(bundle []byte) Validity {
-	list, err := certListRules{}.parse(bundle)
-	if err != nil {
-		return Validity{}
+	list, _ := certListRules{}.parse(bundle)
+	var last Validity
+	for _, ca := range list {
+		if hasIntermediateIn(list, ca) {
+			continue
+		}
+		if end := firstToExpireUpToRoot(list, ca); end.NotAfter.After(last.NotAfter) {
+			last = validityOf(end)
+		}
 	}
-	return validityOf(slices.MaxFunc(list, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }))
+	return last
 }
+
+func hasIntermediateIn(bundle []*x509.Certificate, ca *x509.Certificate) bool {
+	return slices.ContainsFunc(bundle, func(child *x509.Certificate) bool {
+		isCopyOfRoot := func(c *x509.Certificate) bool { return IsSelfSigned(c) && bytes.Equal(c.RawSubject, child.RawSubject) }
+		return mayHaveIssued(ca, child) && !slices.ContainsFunc(bundle, isCopyOfRoot)
+	})
+}
+
+func firstToExpireUpToRoot(bundle []*x509.Certificate, ca *x509.Certificate) *x509.Certificate {
+	first := ca
+	for range min(len(bundle), maxChainLength) { // Two CAs may have signed each other.
+		issuers := issuersIn(bundle, ca)
+		if len(issuers) == 0 || IsSelfSigned(ca) {
+			break
+		}
+		if ca = slices.MaxFunc(issuers, byExpiry); ca.NotAfter.Before(first.NotAfter) {
+			first = ca
+		}
+	}
+	return first
+}
+
+func issuersIn(list []*x509.Certificate, child *x509.Certificate) []*x509.Certificate {
+	return slices.DeleteFunc(slices.Clone(list), func(c *x509.Certificate) bool { return !mayHaveIssued(c, child) })
+}
+
+func byExpiry(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
 // RevocationLists takes the result of ParseRevocationLists, and returns the newest list of each issuer. OpenSSL refuses all clients of a
 // CA whose list has expired. A list that outlasts its CA in the bundle is left out, because those clients are refused earlier anyway.
 func RevocationLists(lists string, bundle []byte) []Validity {
 	blocks, _ := pemBlocks([]byte(lists))
 	var newest []Validity
+	indexByIssuer := map[string]int{}
 	for _, block := range blocks {
 		list, err := x509.ParseDERCRL(block.Bytes) //nolint:staticcheck // ParseRevocationList refuses version 1
 		if err != nil {
@@ -41,8 +76,10 @@ func RevocationLists(lists string, bundle []byte) []Validity {
 		var issuer pkix.Name
 		issuer.FillFromRDNSequence(&list.TBSCertList.Issuer)
 		v := Validity{Subject: issuer.String(), NotBefore: list.TBSCertList.ThisUpdate, NotAfter: list.TBSCertList.NextUpdate}
-		switch at := slices.IndexFunc(newest, func(other Validity) bool { return other.Subject == v.Subject }); {
-		case at < 0:
+		key := v.Subject + authorityKeyOf(list) // A CA with a new key often keeps its name.
+		switch at, isKnown := indexByIssuer[key]; {
+		case !isKnown:
+			indexByIssuer[key] = len(newest)
 			newest = append(newest, v)
 		case v.NotBefore.After(newest[at].NotBefore):
 			newest[at] = v
@@ -61,6 +98,15 @@ func RevocationLists(lists string, bundle []byte) []Validity {
 	})
 }
 
+func authorityKeyOf(list *pkix.CertificateList) string { //nolint:staticcheck // the type that ParseDERCRL returns
+	for _, extension := range list.TBSCertList.Extensions {
+		if extension.Id.String() == "2.5.29.35" { // RFC 5280, section 5.2.1
+			return string(extension.Value)
+		}
+	}
+	return ""
+}
+
 // Intermediate is a CA on the path from a leaf to its root.
 type Intermediate struct {
 	Validity
@@ -73,11 +119,11 @@ func intermediatesOf(chain []*x509.Certificate) []Intermediate {
 	var path []Intermediate
 	endsBeforeLeaf := false
 	for child := chain[0]; len(path) < len(chain)-1; {
-		issuers := slices.DeleteFunc(slices.Clone(chain[1:]), func(c *x509.Certificate) bool { return !mayHaveIssued(c, child) })
+		issuers := issuersIn(chain[1:], child)
 		if len(issuers) == 0 || IsSelfSigned(child) || slices.ContainsFunc(issuers, IsSelfSigned) {
 			break
 		}
-		child = slices.MaxFunc(issuers, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+		child = slices.MaxFunc(issuers, byExpiry)
 		path = append(path, Intermediate{Validity: validityOf(child), RawSubject: child.RawSubject})
 		endsBeforeLeaf = endsBeforeLeaf || child.NotAfter.Before(chain[0].NotAfter)
 	}

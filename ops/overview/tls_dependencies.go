@@ -34,13 +34,14 @@ func describeTLSDependency(d admin.TLSDependency) (what, effect, remedy string) 
 	case model.ClientCA:
 		return "the CA for client certificates", "its clients are refused", "add a new CA to ca.crt, and give the clients certificates from it"
 	case model.RevocationList:
-		return "the revocation list", "all clients of that CA are refused", "write the CA's current list into ca.crl"
+		return "the revocation list", "all clients of that CA are refused",
+			"write the CA's current list into ca.crl, or remove the list if that CA is no longer in use"
 	case model.BackendCA:
 		return "the CA that verifies backends", "requests to them fail", "add a new CA to ca.crt, and give the backends certificates from it"
 	case model.BackendClientCertificate:
 		return "the certificate that headgate shows to backends", "they may refuse requests", "write a new certificate into tls.crt and tls.key"
 	case model.IntermediateCA:
-		remedy = "get the current chain from the CA, and write it into tls.crt"
+		remedy = "get the current chain from the CA, and write it into tls.crt; if clients trust this intermediate directly, remove it"
 		if hostname, isFromACME := strings.CutPrefix(d.Object, "Secret "+claim.IssuedNamespace+"/"); isFromACME {
 			remedy = "headgate certificates renew " + shell.Quote(hostname)
 		}
