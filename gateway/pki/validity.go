@@ -19,7 +19,7 @@ func validityOf(c *x509.Certificate) Validity {
 	return Validity{Subject: c.Subject.String(), NotBefore: c.NotBefore, NotAfter: c.NotAfter}
 }
 
-// LastCA returns the CA with whose expiry a valid bundle stops verifying anything. An old CA that stays beside its successor does not
+// LastCA returns the CA at whose expiry a valid bundle stops verifying. An old CA that stays beside its successor does not
 // count. A root does not succeed its own intermediate, so the two end with the earlier one.
 func LastCA(bundle []byte) Validity {
 	list, _ := certListRules{}.parse(bundle)

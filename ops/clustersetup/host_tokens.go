@@ -13,6 +13,8 @@ import (
 
 const hostSecretType = "headgate.io/host"
 
+func hostsRole(account rbac.Account) string { return account.Name + "-hosts" }
+
 // An existing Secret is kept, because the host uses its previous token until it gets the new kubeconfig.
 func (c *Cluster) bindToHost(ctx context.Context, account rbac.Account, host string) (*authenticationv1.BoundObjectReference, error) {
 	secret, err := c.createIfMissing(ctx, &unstructured.Unstructured{Object: map[string]any{
@@ -54,7 +56,7 @@ func (c *Cluster) PublishHosts(ctx context.Context, account rbac.Account, hosts 
 			"apiGroups": []any{""}, "resources": []any{"secrets"}, "resourceNames": []any{account.HostSecret(host)}, "verbs": []any{"get"},
 		})
 	}
-	role := rbacObject("Role", account.Name+"-hosts")
+	role := rbacObject("Role", hostsRole(account))
 	role.SetNamespace(account.Namespace)
 	role.Object["rules"] = rules
 	if err := c.applyRole(ctx, role, Plan{Prune: true}); err != nil {

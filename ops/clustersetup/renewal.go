@@ -20,11 +20,15 @@ const (
 	Routes
 )
 
-// RightsOf considers only the roles that headgate has created.
+// RightsOf assumes that roles which an administrator has written are meant for routes.
 func (c *Cluster) RightsOf(ctx context.Context, account rbac.Account) (Rights, error) {
-	grants, err := c.grantsOf(ctx, account)
+	grants, err := c.allGrantsOf(ctx, account)
+	grants = slices.DeleteFunc(grants, func(g grant) bool { return g.role == hostsRole(account) })
 	if err != nil || len(grants) == 0 {
 		return NoRoles, err
+	}
+	if !slices.ContainsFunc(grants, func(g grant) bool { return slices.Contains(account.RoleNames(), g.role) }) {
+		return Routes, nil
 	}
 	ingresses := rbacv1.PolicyRule{APIGroups: []string{"networking.k8s.io"}, Resources: []string{"ingresses"}}
 	for _, g := range grants {

@@ -159,7 +159,7 @@ func (c *Cluster) applyBinding(ctx context.Context, binding *unstructured.Unstru
 	return nil
 }
 
-// grant is a binding that gives one of headgate's roles to the ServiceAccount.
+// grant is a binding that gives a role to the ServiceAccount.
 type grant struct {
 	binding        *unstructured.Unstructured
 	role, roleKind string
@@ -167,6 +167,13 @@ type grant struct {
 }
 
 func (c *Cluster) grantsOf(ctx context.Context, account rbac.Account) ([]grant, error) {
+	all, err := c.allGrantsOf(ctx, account)
+	// headgate names its bindings after its roles.
+	return slices.DeleteFunc(all, func(g grant) bool { return !slices.Contains(account.RoleNames(), g.binding.GetName()) }), err
+}
+
+// allGrantsOf includes the bindings that an administrator has written.
+func (c *Cluster) allGrantsOf(ctx context.Context, account rbac.Account) ([]grant, error) {
 	subject := rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: account.Namespace, Name: account.Name}
 	var grants []grant
 	for _, resource := range []string{"clusterrolebindings", "rolebindings"} {
@@ -182,10 +189,7 @@ func (c *Cluster) grantsOf(ctx context.Context, account rbac.Account) ([]grant, 
 			if err != nil {
 				return nil, err
 			}
-			i := slices.Index(fields.Subjects, subject)
-			bindsAccount := i >= 0
-			madeByHeadgate := slices.Contains(account.RoleNames(), binding.GetName()) // headgate names its bindings after its roles.
-			if bindsAccount && madeByHeadgate {
+			if i := slices.Index(fields.Subjects, subject); i >= 0 {
 				grants = append(grants, grant{
 					binding: &binding, role: fields.RoleRef.Name, roleKind: fields.RoleRef.Kind, otherSubjects: slices.Delete(fields.Subjects, i, i+1),
 				})

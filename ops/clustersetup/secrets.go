@@ -145,7 +145,7 @@ func (c *Cluster) reportSecrets(ctx context.Context, plan Plan) error {
 	case plan.Roles.GrantedSecrets:
 		c.reportf("NOTE", "the edge hosts can read Secrets only in the namespaces that you grant: %s",
 			snapshot.GrantSecretsCommand(snapshot.Key(account), "NAMESPACE"))
-	default:
+	case len(plan.Roles.Namespaces) > 0:
 		c.reportf("NOTE", "anyone who controls an edge host can read every Secret in these namespaces: %s",
 			strings.Join(plan.Roles.Namespaces, ", "))
 	}

@@ -31,8 +31,8 @@ func (f *bootstrapFlags) prepareRenewal(
 	if err != nil || !leftOut {
 		return err
 	}
-	_, err = fmt.Fprintf(report, "%-10s this run only renews tokens, and has changed no role; if the hosts need the rights that were left "+
-		"out, run: %s\n", "NOTE", f.commandThatAdds(plan))
+	_, err = fmt.Fprintf(report, "%-10s a run that only creates tokens does not add these rights; if the hosts need them, run: %s\n",
+		"NOTE", f.commandThatAdds(plan))
 	return err
 }
 

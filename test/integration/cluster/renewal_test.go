@@ -58,6 +58,16 @@ func TestRenewingATokenChangesNoRole(t *testing.T) {
 			awaitAllowed(t, clientOf(t, out), serviceStatus, []string{"patch"})
 		})
 	}
+	t.Run("roles that an administrator has written", func(t *testing.T) {
+		cluster.Apply(t, `{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRoleBinding, metadata: {name: edge-by-hand},
+ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: view},
+ subjects: [{kind: ServiceAccount, namespace: headgate-system, name: edge9}]}`)
+		before, out := versionsOfRoles(t, cluster), filepath.Join(t.TempDir(), "kubeconfig")
+		runBootstrapAsTyped(t, cluster.KubeconfigPath, "--service-account headgate-system/edge9 --out "+out, 0, "left out")
+		if diff := cmp.Diff(before, versionsOfRoles(t, cluster)); diff != "" {
+			t.Errorf("the renewal has changed roles (-before +after):\n%s", diff)
+		}
+	})
 }
 
 // versionsOfRoles returns the resourceVersions of the roles and bindings that bootstrap has written.
