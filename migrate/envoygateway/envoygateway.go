@@ -71,7 +71,7 @@ func Product() framework.Product {
 				From: "ClientTrafficPolicy `proxyProtocol`", To: "listed",
 				Note: "`listeners.proxyProtocol` is never optional, and does not apply to a Gateway's own address",
 			},
-			{From: "ClientTrafficPolicy `clientValidation`", To: "`tls.frontend` of the Gateway", Note: "a second one for a Gateway fails closed"},
+			{From: "ClientTrafficPolicy `clientValidation`", To: "`tls.frontend` of the Gateway", Note: "a Gateway's second policy fails closed"},
 			{
 				From: "SecurityPolicy `basicAuth`, `apiKeyAuth`, `oidc`, `jwt`", To: "`authenticate`, `forward`",
 				Note: "the policy of a route replaces that of its Gateway. `jwt` fails closed without an issuer, " +

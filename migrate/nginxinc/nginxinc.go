@@ -123,7 +123,7 @@ func conversionTable() []framework.Row {
 		},
 		{
 			From: "Policy: `cors`, `hsts`, `ingressMTLS`, `egressMTLS`", To: "filters, `tls.frontend`, BackendTLSPolicy",
-			Note: "A revocation list fails closed. A client certificate for pods is only reported",
+			Note: "A revocation list fails closed. A client certificate for pods is not converted, but the report lists it",
 		},
 		{
 			From: "Policy: `jwt`, `oidc`, `waf`; `jwt-key`; App Protect", To: "closed",

@@ -257,7 +257,7 @@ func (d *Drainer) validateTarget(vip, nextHost netip.Addr) error {
 		return err
 	}
 	if other, _ := familyOf(nextHost); other.name != fam.name {
-		return fmt.Errorf("flows of %s cannot go to %s: name the old owner by an %s address on the VIP's network", vip, nextHost, fam.label)
+		return fmt.Errorf("flows of %s cannot go to %s: use the old owner's %s address on the VIP's network", vip, nextHost, fam.label)
 	}
 	if vip.Unmap() == nextHost.Unmap() {
 		return fmt.Errorf("flows of %s cannot be forwarded to that same address: use the old owner's own address", vip)

@@ -124,7 +124,7 @@ operations[record.POINTER] = function(self, key, hash)
         return nil, INVALID_RECORD, "a pointer record follows the commit, has an unknown kind, or has an invalid hash"
     end
     if not has_body(self, hash) then
-        return nil, INVALID_RECORD, "pointer " .. key .. " to a body that was not sent"
+        return nil, INVALID_RECORD, "the pointer " .. key .. " refers to data that the proxy has not received"
     end
     local old_hash = self.dict:get(key)
     if self.on_replace and old_hash and old_hash ~= hash then

@@ -6,7 +6,7 @@ local credentials = require "headgate.pdk.credentials"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local rejection_header_edits = require("headgate.filter.forwardauth.ext_authz").rejection_header_edits
 
-local _M = { title = "the approval of an authentication server" }
+local _M = { title = "a credential for the authentication server" }
 
 local function split_commas(text)
     local list = {}
