@@ -56,8 +56,9 @@ func TestReusedPortsOfAServiceDuringARestart(t *testing.T) {
 
 // The other host keeps its copy for some milliseconds after a reset. If the next connection from that client port had the same source
 // port, it would be taken for the old one, and lose its entries with it.
+//
+// It runs alone, because a program that another test starts holds the closed sockets, and so their ports, from its fork until its exec.
 func TestAClientThatReconnectsAtOnceAfterAReset(t *testing.T) {
-	t.Parallel()
 	const firstClientPort, perFamily = 20000, 8
 	l := newLab(t, options{hosts: 2, subnets: 1})
 	l.start(l.edges...)
