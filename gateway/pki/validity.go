@@ -98,7 +98,7 @@ func RevocationLists(lists string, bundle []byte) []Validity {
 	})
 }
 
-func authorityKeyOf(list *pkix.CertificateList) string { //nolint:staticcheck // the type that ParseDERCRL returns
+func authorityKeyOf(list *pkix.CertificateList) string {
 	for _, extension := range list.TBSCertList.Extensions {
 		if extension.Id.String() == "2.5.29.35" { // RFC 5280, section 5.2.1
 			return string(extension.Value)
