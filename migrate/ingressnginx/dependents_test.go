@@ -104,7 +104,7 @@ func TestDNSRecordsAreKeptBeforeTheServiceChanges(t *testing.T) {
 		r := migrateToVIP(t, site, "192.0.2.10")
 		expectInOrder(t, r, "external-dns publishes edge.test.", "target 192.0.2.50:", "target edge.test:", "target tunnel.test:",
 			"trusted proxies", "headgate compare", "service nginx "+target+"=192.0.2.10", "ingress fixed "+target+"=203.0.113.1,192.0.2.10",
-			"!ingress alias", "behind 203.0.113.1, tunnel.test at 192.0.2.10", "ClusterIP", "Before you delete Service default/nginx",
+			"!ingress alias", "for 203.0.113.1, tunnel.test at 192.0.2.10", "ClusterIP", "Before you delete Service default/nginx",
 			"How to roll back", `"type":"LoadBalancer"`, "service nginx "+target+"-", "ingress fixed "+target+"=192.0.2.50,203.0.113.1")
 		expectInOrder(t, migrateToVIP(t, site, "192.0.2.50"), "service nginx "+target+"=192.0.2.50", "ClusterIP", "!ingress fixed")
 

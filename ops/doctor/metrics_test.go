@@ -25,7 +25,7 @@ func TestRemoteMetrics(t *testing.T) {
 		want   []string
 	}{
 		"off":                {},
-		"free":               {config.RemoteMetrics{Listen: freeAddress}, []string{"ok " + freeAddress}},
+		"free":               {config.RemoteMetrics{Listen: freeAddress}, []string{"ok Prometheus scrapes " + freeAddress}},
 		"held by the daemon": {config.RemoteMetrics{Listen: "0.0.0.0:80"}, []string{"ok Prometheus scrapes 0.0.0.0:80"}},
 		"holder not seen":    {config.RemoteMetrics{Listen: "[::]:443"}, []string{"ok Prometheus scrapes [::]:443"}},
 		"taken": {
