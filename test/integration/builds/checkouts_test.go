@@ -27,9 +27,10 @@ func TestAReleaseThatWouldBeNoUpgradeIsRefused(t *testing.T) {
 		unreadable = `git config core.repositoryformatversion 99; `
 		sameSecond = `GIT_COMMITTER_DATE="@$(packaging/version.sh --time) +0000" \
 			git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m rebased; `
-		expiringKey = `export GNUPGHOME=$PWD/.git/gpg SIGNING_KEY=$PWD/.git/key.asc; mkdir -m 700 "$GNUPGHOME"
+		// The path of the test's own folder is too long for the socket of gpg-agent.
+		expiringKey = `export GNUPGHOME=$(mktemp -d) SIGNING_KEY=$PWD/.git/key.asc
 			gpg -q --batch --passphrase '' --quick-generate-key releases@example.com ed25519 sign 2y 2>/dev/null
-			gpg --armor --export-secret-keys >"$SIGNING_KEY"; gpgconf --kill gpg-agent; `
+			gpg --armor --export-secret-keys >"$SIGNING_KEY"; gpgconf --kill gpg-agent; rm -r "$GNUPGHOME"; `
 	)
 	for name, c := range map[string]struct{ script, want string }{
 		"package of an unreadable clone":   {unreadable + "! packaging/build.sh", "git cannot read"},
