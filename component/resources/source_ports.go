@@ -18,7 +18,6 @@ const (
 	// scanPauseFactor limits scans to 1 % of a core, even on a host with a million sockets.
 	scanPauseFactor = 100
 	portRangeSysctl = "net/ipv4/ip_local_port_range" // it also applies to IPv6
-	stateTimeWait   = "06"                           // TIME_WAIT in /proc/net/tcp
 )
 
 // busiestEndpoint is the backend address to which this host has the most connections. Linux can reuse a source port for different
@@ -84,7 +83,7 @@ func findBusiestEndpoint(ctx context.Context, proc string, upstreams []*model.Up
 	reuseSetting := readSysctl(proc, "net/ipv4/tcp_tw_reuse")[0]
 	portsByRemote := map[netip.AddrPort]int64{}
 	countSocket := func(local, remote netip.AddrPort, state string) {
-		if state == stateTimeWait {
+		if state == process.TCPTimeWait {
 			reusedLocally := reuseSetting == reuseOnLoopback && remote.Addr().IsLoopback()
 			if reuseSetting == reuseAlways || reusedLocally {
 				return // the kernel can reuse this port, so it is not tied up

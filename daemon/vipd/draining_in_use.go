@@ -74,7 +74,6 @@ func readVIPsInUse(vipOf map[netip.Addr]string) ([]string, error) {
 }
 
 func findVIPsInUse(sockets io.Reader, vipOf map[netip.Addr]string) (inUse []string) {
-	const listening = "0A"
 	remaining := maps.Clone(vipOf)
 	for s := range process.ScanSockets(sockets) {
 		realtime.Yield()
@@ -83,7 +82,7 @@ func findVIPsInUse(sockets io.Reader, vipOf map[netip.Addr]string) (inUse []stri
 		isClosed := s.Inode == 0 // No process has the socket any more, as in TIME_WAIT.
 		// The host's own programs reach a kept address on the loopback, so their new connections would keep it forever.
 		isFromThisHost := s.Remote.Addr().Unmap() == local
-		if !isKept || isClosed || isFromThisHost || s.State == listening {
+		if !isKept || isClosed || isFromThisHost || s.State == process.TCPListen {
 			continue
 		}
 		inUse = append(inUse, vip)

@@ -63,10 +63,17 @@ func UnixListeners(path string) ([]uint64, error) {
 // Socket is a TCP or UDP socket.
 type Socket struct {
 	Local, Remote netip.AddrPort
-	// State is the kernel's hexadecimal code, such as "0A" for LISTEN (include/net/tcp_states.h).
-	State string
-	Inode uint64
+	State         string
+	Inode         uint64
 }
+
+// The values of Socket.State are the kernel's hexadecimal codes (include/net/tcp_states.h).
+const (
+	TCPEstablished = "01"
+	TCPTimeWait    = "06"
+	TCPListen      = "0A"
+	UDPUnconnected = "07" // accepts packets from any sender
+)
 
 // ScanSockets reads a table such as /proc/net/tcp or /proc/net/udp6 line by line, and skips lines that it cannot parse.
 // It does not use the library procfs, which would keep all sockets of a busy host in memory at once.

@@ -4,6 +4,8 @@ import (
 	"errors"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/process"
 )
 
 // Another program can use a UDP port even if the TCP port with the same number is free.
@@ -11,7 +13,7 @@ func (r *checker) checkHTTP3Ports() {
 	if !r.Config.Listeners.HTTP3 {
 		return
 	}
-	udpSockets, err := r.readSockets(udpStateUnconnected, "/proc/net/udp", "/proc/net/udp6")
+	udpSockets, err := r.readSockets(process.UDPUnconnected, "/proc/net/udp", "/proc/net/udp6")
 	if err != nil {
 		r.warn("cannot list the UDP ports in use: %v", err)
 	}

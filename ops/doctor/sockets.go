@@ -34,13 +34,6 @@ type holder struct {
 	ours        bool   // the socket belongs to headgate
 }
 
-// These are socket states as /proc/net shows them (see include/net/tcp_states.h in the kernel).
-const (
-	tcpStateEstablished = "01"
-	tcpStateListen      = "0A"
-	udpStateUnconnected = "07" // a UDP socket that accepts packets from any sender
-)
-
 func parseSockets(text, wantedState string) []socket {
 	var all []socket
 	// The kernel writes the file page by page, and repeats sockets if others are opened meanwhile.
@@ -55,7 +48,7 @@ func parseSockets(text, wantedState string) []socket {
 }
 
 func (r *checker) listeningSockets() ([]ownedSocket, error) {
-	return r.readSockets(tcpStateListen, "/proc/net/tcp", "/proc/net/tcp6")
+	return r.readSockets(process.TCPListen, "/proc/net/tcp", "/proc/net/tcp6")
 }
 
 func (r *checker) readSockets(state, ipv4Table, ipv6Table string) ([]ownedSocket, error) {
@@ -92,7 +85,7 @@ func CountEstablished(wanted func(local netip.AddrPort) bool) (int, error) {
 		if err != nil {
 			return 0, fmt.Errorf("read the connections: %w", err)
 		}
-		for _, s := range parseSockets(string(text), tcpStateEstablished) {
+		for _, s := range parseSockets(string(text), process.TCPEstablished) {
 			if wanted(netip.AddrPortFrom(s.address.Addr().Unmap(), s.address.Port())) {
 				n++
 			}

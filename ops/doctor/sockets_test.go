@@ -13,11 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/config"
+	"headgate/internal/process"
 )
 
 func TestParseSockets(t *testing.T) {
 	got := map[string]string{}
-	for _, s := range parseSockets(procNetTCP+procNetTCP6, tcpStateListen) {
+	for _, s := range parseSockets(procNetTCP+procNetTCP6, process.TCPListen) {
 		got[s.address.String()] = fmt.Sprint(s.inode)
 	}
 	want := map[string]string{"0.0.0.0:80": "4001", "127.0.0.1:8080": "4002", "[::]:443": "4004", "[2001:db8::1]:80": "4005"}
@@ -31,7 +32,7 @@ func FuzzParseSockets(f *testing.F) {
 	f.Add(procNetTCP6)
 	f.Add("0: 0:0 0 0A 0 0 0 0 0 1")
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, s := range parseSockets(text, tcpStateListen) {
+		for _, s := range parseSockets(text, process.TCPListen) {
 			if !s.address.IsValid() {
 				t.Errorf("the socket %+v has an invalid address", s)
 			}
@@ -178,8 +179,8 @@ func TestHTTP3PortInUseIsReported(t *testing.T) {
 }
 
 func TestARepeatedSocketCountsOnce(t *testing.T) {
-	want := len(parseSockets(procNetTCP, tcpStateListen))
-	if got := len(parseSockets(procNetTCP+procNetTCP, tcpStateListen)); got != want || got == 0 {
+	want := len(parseSockets(procNetTCP, process.TCPListen))
+	if got := len(parseSockets(procNetTCP+procNetTCP, process.TCPListen)); got != want || got == 0 {
 		t.Errorf("got %d sockets, want %d", got, want)
 	}
 }
