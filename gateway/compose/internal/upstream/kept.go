@@ -3,8 +3,8 @@ package upstream
 import (
 	"strconv"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
-	"headgate/gateway/snapshot"
 )
 
 // Keep replaces the upstreams that are built even if no route uses them. For a variant with its own balancing settings, which only its
@@ -28,7 +28,7 @@ func parseID(id model.UpstreamID) (ref Ref, isService bool) {
 	if err != nil || id.IsURL() {
 		return Ref{}, false
 	}
-	ref = Ref{Service: snapshot.Key{Namespace: id.Namespace(), Name: id.ServiceName()}, Port: uint16(port)}
+	ref = Ref{Service: claim.ServiceOf(id), Port: uint16(port)}
 	if id.IsStream() {
 		ref.Variant = id.Variant()
 	}
