@@ -20,9 +20,8 @@ type options struct {
 	moves, reloads        int     // VIP moves and nginx reloads per window
 }
 
-// window is a sixth of the run. Memory growth compares the average of the third window with that of the last window; the first two are
-// a warm-up. Every window has the same number of moves and reloads, so the averages are comparable.
-func (o options) window() time.Duration { return o.duration / 6 }
+// Every window has the same number of moves and reloads, so their means of memory are comparable.
+func (o options) window() time.Duration { return o.duration / windows }
 
 func main() {
 	opts := options{duration: 30 * time.Minute, load: 1, moves: 6, reloads: 5}

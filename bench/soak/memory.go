@@ -9,15 +9,18 @@ import (
 	"headgate/internal/process"
 )
 
-// growth compares a process's mean resident memory in two time windows. Single readings would depend on when its garbage collector ran.
+// The run is divided into windows of equal length. The first ones are a warm-up.
+const windows, warmUpWindows = 6, 2
+
+// growth has a process's mean resident memory in each window. Single readings would depend on when its garbage collector ran.
 type growth struct {
-	process       string
-	before, after float64 // mean bytes
-	// pidCount is the number of processes that had this role during the measurement. It exceeds 1 for nginx workers, which a reload replaces.
+	process string
+	bytes   [windows]float64
+	// pidCount is the number of processes that had this role after the warm-up. It exceeds 1 for nginx workers, which a reload replaces.
 	pidCount int
 }
 
-func (g growth) percent() float64 { return 100 * (g.after/g.before - 1) }
+func (g growth) percent() float64 { return 100 * (g.bytes[windows-1]/g.bytes[warmUpWindows] - 1) }
 
 type sample struct {
 	at    time.Duration // since the measurement began
@@ -51,24 +54,22 @@ func residentBytes(pid int) (bytes int64) {
 	return int64(status.RssAnon + status.RssShmem)
 }
 
-// growth compares two time windows for each process: the window that starts at from, and the window that ends at to. Both times count from
-// the start of the measurement.
-func (s *samples) growth(from, to, window time.Duration) []growth {
+func (s *samples) growth(window time.Duration) []growth {
 	var all []growth
 	for _, name := range slices.Sorted(maps.Keys(s.byProcess)) {
 		list := s.byProcess[name]
 		seenPIDs := map[int]bool{}
 		for _, reading := range list {
-			if reading.at >= from {
+			if reading.at >= warmUpWindows*window {
 				seenPIDs[reading.pid] = true
 			}
 		}
-		all = append(all, growth{
-			process:  name,
-			before:   meanBytesBetween(list, from, from+window),
-			after:    meanBytesBetween(list, to-window, to),
-			pidCount: len(seenPIDs),
-		})
+		g := growth{process: name, pidCount: len(seenPIDs)}
+		for i := range g.bytes {
+			start := time.Duration(i) * window
+			g.bytes[i] = meanBytesBetween(list, start, start+window)
+		}
+		all = append(all, g)
 	}
 	return all
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"time"
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
@@ -25,15 +26,14 @@ type result struct {
 
 func report(ctx context.Context, out io.Writer, opts options, results *measurements) error {
 	const mebibyte = 1 << 20
-	measuredDuration := opts.duration * 2 / 3
 	heading := figure.Heading{
 		Command: stage.Command("bench-soak"), Machine: stage.Machine(),
 		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			fmt.Sprintf("%s of load; a client repeats a request only if its kept connection was closed before any answer", opts.duration),
-			fmt.Sprintf(
-				"memory: resident without files, mean of the first and of the last %s of the last %s; only host b is reloaded in that time",
-				opts.window(), measuredDuration),
+			"memory: resident without files, as the mean of the window that ends at each time",
+			fmt.Sprintf("growth: from the first window after a warm-up of %s to the last; only host b is reloaded in that time",
+				warmUpWindows*opts.window()),
 		},
 	}
 	summary := result{Minutes: figure.Round(opts.duration.Minutes(), 1), Events: results.events, Growth: map[string]float64{}}
@@ -48,12 +48,19 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	for _, name := range slices.Sorted(maps.Keys(results.events)) {
 		events.Row(name, fmt.Sprint(results.events[name]))
 	}
-	memory.Row("process", "first MiB", "last MiB", "growth % (budget 2)", "replaced")
+	header := []string{"MiB"}
+	for i := range windows {
+		header = append(header, (time.Duration(i+1) * opts.window()).String())
+	}
+	memory.Row(append(header, "growth % (budget 2 in 15 minutes)", "replaced")...)
 	for _, g := range results.memory {
 		percent := figure.Round(g.percent(), 2)
 		timesReplaced := g.pidCount - 1
-		memory.Row(g.process, fmt.Sprintf("%.2f", g.before/mebibyte), fmt.Sprintf("%.2f", g.after/mebibyte),
-			fmt.Sprintf("%+.2f", percent), fmt.Sprint(timesReplaced))
+		cells := []string{g.process}
+		for _, bytes := range g.bytes {
+			cells = append(cells, fmt.Sprintf("%.2f", bytes/mebibyte))
+		}
+		memory.Row(append(cells, fmt.Sprintf("%+.2f", percent), fmt.Sprint(timesReplaced))...)
 		summary.Growth[g.process] = percent
 		summary.MaxGrowth = max(summary.MaxGrowth, percent)
 	}

@@ -66,8 +66,7 @@ func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
 		{interval: max(opts.window()/memorySamplesPerWindow, time.Second/2), run: sampleMemory},
 	})
 	results.clients = clients.stop()
-	warmUp := opts.duration / 3
-	results.memory = memory.growth(warmUp, opts.duration, opts.window())
+	results.memory = memory.growth(opts.window())
 	results.events["reloads"] = steadyHost.reloads(t) + reloadedHost.reloads(t)
 }
 
