@@ -60,7 +60,7 @@ func (h *host) testRootCommandsDropPrivileges(t *testing.T) {
 	h.mustRun(t, "install -o headgate -m 0755 /root/recorder /var/lib/headgate/nginx")
 	h.write(t, "/etc/headgate/headgate.yaml", validConfig+"\nmaxBodySize: plenty\n")
 	for _, command := range []string{"headgate proxy upgrade", "headgate proxy reload"} {
-		if out := h.mustFail(t, command+" 2>&1"); !strings.Contains(out, "/usr/sbin/nginx runs") {
+		if out := h.mustFail(t, command+" 2>&1"); !strings.Contains(out, "/usr/sbin/nginx is running") {
 			t.Errorf("%s with another proxy.binary than that of the running nginx says:\n%s", command, out)
 		}
 		if got := takeNginxUsers(); !slices.Equal(got, []string{"headgate-proxy"}) {
