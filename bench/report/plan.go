@@ -9,7 +9,7 @@ type benchmark struct {
 
 // plan lists the benchmarks by decreasing importance, because the time limit may cut off the end of the list.
 //
-// The whole run should take at most half an hour on two cores, so most benchmarks use fewer repetitions than their own make targets.
+// The whole run should take about 40 minutes on two cores, so most benchmarks use fewer repetitions than their own make targets.
 // templates/measurements.tmpl mentions these numbers, so update it when you change them.
 func plan() []benchmark {
 	// bench-cpu starts two proxy setups three times, and compares them in pairs of runs. "-latency 0" skips its latency measurement.
@@ -20,6 +20,8 @@ func plan() []benchmark {
 	const vip = "bin/bench-vip -router= "
 	return []benchmark{
 		{"site", cpu + "-pairs 2 -only 'site_haproxy,site_haproxy3,site_nginx,site_traefik?,site_caddy?,site_mixed,site_protected'"},
+		// HAProxy 3 brings the faster OpenSSL of Debian 13. In this row, headgate has it too.
+		{"site_debian13", cpu + `-pairs 2 -only site_haproxy3 -nginx "$(scripts/debian-nginx.sh trixie)"`},
 		{"vip", vip + "-keepalived=false -repeats 3 -events 'planned_stop|link_down|silent_cut|proxy_dead|proxy_hung'"},
 		{"keepalived", vip + "-repeats 0 -rivals 1 -events 'planned_stop|link_down|proxy_dead'"},
 		{"owner", vip + "-fault-repeats 3 -fault-labs 2 -events '^faults/.*/(power_loss|owner_paused_2500ms)$'"},
