@@ -36,8 +36,8 @@ proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}`, nginx.Feature
 		product.Route{Kind: "HTTPRoute", Namespace: "files"}.Manifest(), product.Service{Name: "web", Namespace: "files"}.At(backend.address),
 		product.Route{Kind: "GRPCRoute", Namespace: "grpc"}.Manifest(), product.Service{Name: "web", Namespace: "grpc"}.At(backend.address))
 	gateway.Start()
-	headload.ScrapeDuring(t, &headload.Scraper{Address: gateway.Metrics})
 	master := gateway.Settle(t).Proxy.MasterPID
+	headload.ScrapeDuring(t, &headload.Scraper{Address: gateway.Metrics})
 	product.Until(t, "only one worker runs", func() bool { return len(product.Children(t, master)) == 1 })
 	p := &proxy{name: "headgate", workerPID: product.Children(t, master)[0], protocols: []string{overHTTP1, overHTTP2}}
 	product.Must(t, stage.SetPriority(p.workerPID, stage.HighPriority))
