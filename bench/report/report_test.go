@@ -84,9 +84,9 @@ func TestPageListsBenchmarksSkippedByTheTimeLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// "site" and "vip" are the first two benchmarks of the real plan.
+	want := "left out these benchmarks: " + all[0].Name + ", " + all[1].Name + ","
 	for _, path := range []string{pageFile, methodFile, budgetFile} {
-		if page := files[path]; !strings.Contains(page, "left out these benchmarks: site, vip,") || strings.Contains(page, "NaN") {
+		if page := files[path]; !strings.Contains(page, want) || strings.Contains(page, "NaN") {
 			t.Errorf("%s is\n%s", path, page)
 		}
 	}

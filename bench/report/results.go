@@ -84,12 +84,6 @@ func (all results) checkOrigins() error {
 	return nil
 }
 
-// Has is false for a benchmark that has joined the plan since the results were measured.
-func (all results) Has(name string) bool {
-	_, err := all.byName(name)
-	return err == nil
-}
-
 func (all results) byName(name string) (result, error) {
 	i := slices.IndexFunc(all, func(r result) bool { return r.Name == name })
 	if i < 0 {
