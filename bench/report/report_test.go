@@ -84,7 +84,7 @@ func TestPageListsBenchmarksSkippedByTheTimeLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "left out these benchmarks: " + all[0].Name + ", " + all[1].Name + ","
+	const want = "left out these benchmarks: site, site_debian13, vip,"
 	for _, path := range []string{pageFile, methodFile, budgetFile} {
 		if page := files[path]; !strings.Contains(page, want) || strings.Contains(page, "NaN") {
 			t.Errorf("%s is\n%s", path, page)
