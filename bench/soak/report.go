@@ -52,7 +52,8 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	for i := range windows {
 		header = append(header, (time.Duration(i+1) * opts.window()).String())
 	}
-	memory.Row(append(header, "growth % (budget 2 in 15 minutes)", "replaced")...)
+	growthPeriod := (windows - 1 - warmUpWindows) * opts.window()
+	memory.Row(append(header, fmt.Sprintf("growth %% in %s (budget 2 in 15m)", growthPeriod), "replaced")...)
 	for _, g := range results.memory {
 		percent := figure.Round(g.percent(), 2)
 		timesReplaced := g.pidCount - 1
