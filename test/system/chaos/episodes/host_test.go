@@ -172,7 +172,7 @@ func (h *host) checkForCrashes() {
 
 func (h *host) saveState(dir string) {
 	status, err := h.status()
-	commands := fmt.Sprintf("cp -r %s %s; { ip address; nft list ruleset; } >%[2]s/kernel.txt", h.Dir(), dir)
+	commands := fmt.Sprintf("cp -r %s %s; { ip address; nft list ruleset; cat /proc/net/nf_conntrack; } >%[2]s/kernel.txt", h.Dir(), dir)
 	if _, copyErr := h.Namespace.Shell(commands); copyErr != nil {
 		h.lab.t.Log(copyErr)
 	}
