@@ -90,6 +90,14 @@ func restartInUserNamespace(run func() int) int {
 	return code
 }
 
+// Interruptions returns the signals that ask a test run to end. SIGHUP is left out under nohup, because a handler would undo its effect.
+func Interruptions() []os.Signal {
+	if signal.Ignored(syscall.SIGHUP) {
+		return []os.Signal{syscall.SIGINT, syscall.SIGTERM}
+	}
+	return []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP}
+}
+
 var errNotStarted = errors.New("cannot start the test binary again")
 
 // runAgain runs the shell command setup, and then the test binary with the same arguments. markerVariable names an environment variable to
@@ -106,7 +114,7 @@ func runAgain(setup, markerVariable string, attributes *syscall.SysProcAttr) (co
 	cmd.SysProcAttr = attributes
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
+	signal.Notify(signals, append(Interruptions(), syscall.SIGQUIT)...)
 	defer signal.Stop(signals)
 	if err := cmd.Start(); err != nil {
 		return 0, fmt.Errorf("%w: %w", errNotStarted, err)

@@ -24,6 +24,7 @@ import (
 
 	"headgate/internal/retry"
 	"headgate/test/kit/apiserver"
+	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/seed"
 )
@@ -44,8 +45,10 @@ func TestMain(m *testing.M) { apiserver.Main(m, product.Headgate) }
 
 func TestEpisodes(t *testing.T) {
 	// The hosts' processes end only in the cleanups, which the default action of these signals would skip.
-	interrupted, stopListening := signal.NotifyContext(t.Context(), syscall.SIGINT, syscall.SIGTERM)
+	interrupted, stopListening := signal.NotifyContext(t.Context(), netns.Interruptions()...)
 	t.Cleanup(stopListening)
+	// The same signal may end `go test`, which reads the output. Unlike an ignored SIGPIPE, a handled one is not inherited by the hosts.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	first := seed.Of(t)
 	for labSeed := first; labSeed < first+uint64(*labCount); labSeed++ {
 		kind := labKind{usesBGP: labSeed%2 == 0, hosts: 2 + int(labSeed/2%2), isLarge: labSeed%3 != 0}
