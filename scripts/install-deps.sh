@@ -33,7 +33,7 @@ test_packages=(
 check_packages=(shellcheck lua-check)
 proxy_packages=(util-linux nftables mmdebstrap debian-archive-keyring patchelf)
 # Without rpm-common, createrepo_c works but prints an error.
-release_packages=(ansible-core apt-utils createrepo-c gpg gpg-agent rpm-common)
+release_packages=(ansible-core apt-utils createrepo-c gpg gpg-agent gpgv rpm-common)
 gate_packages=("${proxy_packages[@]}" "${release_packages[@]}" iptables openssh-client systemd-container dpkg-dev)
 full_packages=(
   wrk valgrind haproxy chromium fonts-liberation prometheus docker-registry skopeo
