@@ -18,6 +18,9 @@ import_key() {
   awk -F: '$7 != "" && ($1 == "sec" || $1 == "ssb" && $2 !~ /[er]/ && $12 ~ /s/) { exit 1 }' <<<"$keys" ||
     die "SIGNING_KEY has an expiry date, after which hosts would get no more upgrades: run 'gpg --quick-set-expire FINGERPRINT never'," \
       "the same with '*' at its end for the subkeys, and export the key again"
+  # Otherwise a wrong passphrase shows only after minutes of compiling, in an error of nfpm that suggests a damaged key.
+  : >"$keyring/trial"
+  sign --detach-sign "$keyring/trial"
 }
 
 forget_key() {

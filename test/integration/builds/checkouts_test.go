@@ -28,15 +28,17 @@ func TestAReleaseThatWouldBeNoUpgradeIsRefused(t *testing.T) {
 		sameSecond = `GIT_COMMITTER_DATE="@$(packaging/version.sh --time) +0000" \
 			git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m rebased; `
 		// The path of the test's own folder is too long for the socket of gpg-agent.
-		expiringKey = `export GNUPGHOME=$(mktemp -d) SIGNING_KEY=$PWD/.git/key.asc
-			gpg -q --batch --passphrase '' --quick-generate-key releases@example.com ed25519 sign 2y 2>/dev/null
-			gpg --armor --export-secret-keys >"$SIGNING_KEY"; gpgconf --kill gpg-agent; rm -r "$GNUPGHOME"; `
+		key = `export GNUPGHOME=$(mktemp -d) SIGNING_KEY=$PWD/.git/key.asc
+			gpg="gpg -q --batch --pinentry-mode loopback --passphrase right"
+			$gpg --quick-generate-key releases@example.com ed25519 sign "$lifetime" 2>/dev/null
+			$gpg --armor --export-secret-keys >"$SIGNING_KEY"; gpgconf --kill gpg-agent; rm -r "$GNUPGHOME"; `
 	)
 	for name, c := range map[string]struct{ script, want string }{
 		"package of an unreadable clone":   {unreadable + "! packaging/build.sh", "git cannot read"},
 		"release of an unreadable clone":   {unreadable + "! packaging/release.sh", "git cannot read"},
 		"release as old as an earlier one": {sameSecond + "! packaging/release.sh", "is not newer than"},
-		"release with a key that expires":  {expiringKey + "! packaging/release.sh", "has an expiry date"},
+		"release with a key that expires":  {"lifetime=2y; " + key + "! packaging/release.sh", "has an expiry date"},
+		"release with a wrong passphrase":  {"lifetime=never; " + key + "! NFPM_PASSPHRASE=wrong packaging/release.sh", "check that NFPM_PASSPHRASE"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out := shell(t, t.TempDir(), `git clone -q --depth 1 "$1" .; export ARCHES=none; `+c.script+" 2>&1", repositoryURL(t))
