@@ -28,7 +28,7 @@ pages() {
 changelog() {
   echo "headgate ($PACKAGE_VERSION) stable; urgency=medium"
   echo
-  echo "  * Release $PACKAGE_VERSION. What an upgrade needs: docs/operations/upgrade.md."
+  echo "  * Release $PACKAGE_VERSION. Before an upgrade, read operations/upgrade.md."
   echo
   echo " -- $(sed -n 's/^maintainer: //p' packaging/nfpm.yaml)  $(date -u -R -d "@$SOURCE_DATE_EPOCH")"
 }
