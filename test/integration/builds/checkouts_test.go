@@ -32,13 +32,15 @@ func TestAReleaseThatWouldBeNoUpgradeIsRefused(t *testing.T) {
 			gpg="gpg -q --batch --pinentry-mode loopback --passphrase right"
 			$gpg --quick-generate-key releases@example.com ed25519 sign "$lifetime" 2>/dev/null
 			$gpg --armor --export-secret-keys >"$SIGNING_KEY"; gpgconf --kill gpg-agent; rm -r "$GNUPGHOME"; `
+		expiringKey = "lifetime=2y; " + key
+		lastingKey  = "lifetime=never; " + key
 	)
 	for name, c := range map[string]struct{ script, want string }{
 		"package of an unreadable clone":   {unreadable + "! packaging/build.sh", "git cannot read"},
 		"release of an unreadable clone":   {unreadable + "! packaging/release.sh", "git cannot read"},
 		"release as old as an earlier one": {sameSecond + "! packaging/release.sh", "is not newer than"},
-		"release with a key that expires":  {"lifetime=2y; " + key + "! packaging/release.sh", "has an expiry date"},
-		"release with a wrong passphrase":  {"lifetime=never; " + key + "! NFPM_PASSPHRASE=wrong packaging/release.sh", "check that NFPM_PASSPHRASE"},
+		"release with a key that expires":  {expiringKey + "! packaging/release.sh", "has an expiry date"},
+		"release with a wrong passphrase":  {lastingKey + "! NFPM_PASSPHRASE=wrong packaging/release.sh", "check that NFPM_PASSPHRASE"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out := shell(t, t.TempDir(), `git clone -q --depth 1 "$1" .; export ARCHES=none; `+c.script+" 2>&1", repositoryURL(t))
