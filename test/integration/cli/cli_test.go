@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -244,27 +243,6 @@ func signalCommand(ts *testscript.TestScript, negated bool, args []string) {
 	ts.Check(syscall.Kill(pid, numbers[args[0]]))
 }
 
-// processesUsingDir returns, by PID, the command lines of the processes that run in dir or have dir in their arguments.
-func processesUsingDir(dir string) map[int]string {
-	found := map[int]string{}
-	all, _ := filepath.Glob("/proc/[0-9]*")
-	for _, proc := range all {
-		line, err := os.ReadFile(filepath.Join(proc, "cmdline"))
-		if err != nil || len(line) == 0 {
-			continue // the process has exited or is a zombie
-		}
-		cwd, _ := os.Readlink(filepath.Join(proc, "cwd")) // fails for the processes of other users
-		runsInDir := cwd == dir || strings.HasPrefix(cwd, dir+"/")
-		if !bytes.Contains(line, []byte(dir)) && !runsInDir {
-			continue
-		}
-		if pid, err := strconv.Atoi(filepath.Base(proc)); err == nil && pid != os.Getpid() {
-			found[pid] = strings.ReplaceAll(string(line), "\x00", " ")
-		}
-	}
-	return found
-}
-
 // stopLeftoverProcesses terminates the processes that a failed script left behind. It stops headgate daemons first, because they would
 // restart nginx.
 func stopLeftoverProcesses(t *testing.T, dir string) {
@@ -273,7 +251,7 @@ func stopLeftoverProcesses(t *testing.T, dir string) {
 	terminate := func(selected func(commandLine string) bool) bool {
 		return poll(func() bool {
 			left := 0
-			for pid, line := range processesUsingDir(dir) {
+			for pid, line := range product.ProcessesUsingDir(dir) {
 				if selected(line) {
 					_ = syscall.Kill(pid, syscall.SIGTERM)
 					left++
@@ -287,6 +265,6 @@ func stopLeftoverProcesses(t *testing.T, dir string) {
 		stopped = terminate(isOther)
 	}
 	if !stopped {
-		t.Errorf("processes do not end: %v", processesUsingDir(dir))
+		t.Errorf("processes do not end: %v", product.ProcessesUsingDir(dir))
 	}
 }

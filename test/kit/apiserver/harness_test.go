@@ -285,22 +285,10 @@ func TestCleanupRemovesFilesAndProcesses(t *testing.T) {
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
 		t.Errorf("folder %s: %v, want none", dir, err)
 	}
-	if left := processesIn(t, dir); len(left) > 0 {
-		t.Errorf("processes left: %q", left)
+	if left := product.ProcessesUsingDir(dir); len(left) > 0 {
+		t.Errorf("processes left: %v", left)
 	}
 	if echo, err := fetchEcho(t.Context(), firstPodIP); err == nil {
 		t.Errorf("a pod still answers: %+v", echo)
 	}
-}
-
-func processesIn(t *testing.T, dir string) (found []string) {
-	t.Helper()
-	files, err := filepath.Glob("/proc/[0-9]*/cmdline")
-	product.Must(t, err)
-	for _, f := range files {
-		if b, err := os.ReadFile(f); err == nil && strings.Contains(string(b), dir) {
-			found = append(found, strings.ReplaceAll(string(b), "\x00", " "))
-		}
-	}
-	return found
 }

@@ -1,8 +1,11 @@
 package product
 
 import (
+	"bytes"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -78,4 +81,25 @@ func Children(tb testing.TB, pid int) []int {
 	children, err := netns.Children(pid)
 	Must(tb, err)
 	return children
+}
+
+// ProcessesUsingDir returns, by PID, the command lines of the processes that run in dir or have dir in their arguments.
+func ProcessesUsingDir(dir string) map[int]string {
+	found := map[int]string{}
+	all, _ := filepath.Glob("/proc/[0-9]*")
+	for _, proc := range all {
+		line, err := os.ReadFile(filepath.Join(proc, "cmdline"))
+		if err != nil || len(line) == 0 {
+			continue // the process has exited or is a zombie
+		}
+		cwd, _ := os.Readlink(filepath.Join(proc, "cwd")) // fails for the processes of other users
+		runsInDir := cwd == dir || strings.HasPrefix(cwd, dir+"/")
+		if !bytes.Contains(line, []byte(dir)) && !runsInDir {
+			continue
+		}
+		if pid, err := strconv.Atoi(filepath.Base(proc)); err == nil && pid != os.Getpid() {
+			found[pid] = strings.ReplaceAll(string(line), "\x00", " ")
+		}
+	}
+	return found
 }

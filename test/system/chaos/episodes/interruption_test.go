@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,14 +20,11 @@ func TestInterruptedRunLeavesNothing(t *testing.T) {
 			if signal.Ignored(s) {
 				t.Skip("the run would inherit that this signal is ignored, as under nohup")
 			}
-			dir, err := os.MkdirTemp("", "run-") //nolint:usetesting // the paths of t.TempDir are too long for sockets
-			product.Must(t, err)
-			t.Cleanup(func() { _ = os.RemoveAll(dir) })
-			product.Must(t, os.Chmod(dir, 0o755)) // for the workers of nginx
+			dir := product.PublicDir(t)
 			interruptRun(t, dir, s)
-			for pid, command := range processesNaming(dir) {
+			for pid, command := range product.ProcessesUsingDir(dir) {
 				t.Errorf("process %d is left: %s", pid, command)
-				_ = syscall.Kill(-pid, syscall.SIGKILL) // Each leads its own group, which includes nginx's workers.
+				_ = syscall.Kill(-pid, syscall.SIGKILL) // nginx's workers end with the group of their master.
 			}
 			if labs, _ := filepath.Glob(filepath.Join(dir, "lab-*")); len(labs) > 0 {
 				t.Errorf("these folders are left: %s", labs)
@@ -60,17 +56,4 @@ func interruptRun(t *testing.T, dir string, s syscall.Signal) {
 	if run.Wait() == nil {
 		t.Error("the interrupted run has reported success")
 	}
-}
-
-// processesNaming returns the command lines that contain text, by process ID.
-func processesNaming(text string) map[int]string {
-	found := map[int]string{}
-	files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // The pattern is valid.
-	for _, file := range files {
-		if command, _ := os.ReadFile(file); strings.Contains(string(command), text) { // The process may have ended by now.
-			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-			found[pid] = strings.ReplaceAll(string(command), "\x00", " ")
-		}
-	}
-	return found
 }
