@@ -2,7 +2,6 @@
 std = "ngx_lua"
 max_line_length = 140
 files["lua/spec"] = { std = "luajit+busted" }
-files["lua/headgate/filter/**/_spec.lua"] = { std = "luajit+busted" }
 -- A dry run of a snippet executes these, and must not change the real request.
 for _, name in ipairs({ "actions", "claims", "dry_run", "scopes", "variables" }) do
     files["lua/headgate/filter/snippet/" .. name .. ".lua"] =

@@ -42,8 +42,7 @@ func TestModulesRequireOnlyLowerLayers(t *testing.T) {
 	}
 }
 
-// A filter may use only its own folder and the plugin development kit (PDK). It must also have unit tests in _spec.lua, and be listed in
-// order.lua.
+// A filter may use only its own folder and the plugin development kit (PDK). It must also have a spec, and be listed in order.lua.
 func TestFiltersAreSelfContained(t *testing.T) {
 	orderFile, err := files.ReadFile("headgate/filter/order.lua")
 	if err != nil {
@@ -72,7 +71,7 @@ func TestFiltersAreSelfContained(t *testing.T) {
 		for _, found := range usedInternals {
 			t.Errorf("%s uses %s, which is not part of the PDK", f.name, found[0])
 		}
-		if _, err := os.Stat(path.Join("headgate/filter", filterName, "_spec.lua")); err != nil {
+		if _, err := os.Stat(path.Join("spec/filter", filterName+"_spec.lua")); err != nil {
 			t.Errorf("the filter %s has no spec: %v", filterName, err)
 		}
 		if !strings.Contains(string(orderFile), `"`+filterName+".") {
@@ -84,7 +83,7 @@ func TestFiltersAreSelfContained(t *testing.T) {
 func TestSpecsAreNotEmbedded(t *testing.T) {
 	for f := range embeddedFiles {
 		if strings.HasSuffix(f.name, "_spec.lua") {
-			t.Errorf("%s would be shipped; name the spec of a filter _spec.lua", f.name)
+			t.Errorf("%s would be shipped; move it to lua/spec", f.name)
 		}
 	}
 }

@@ -170,7 +170,7 @@ func luaModules(t *testing.T) map[string]string {
 	root := os.DirFS("../../lua/headgate")
 	err := fs.WalkDir(root, ".", func(path string, entry fs.DirEntry, err error) error {
 		name, isLua := strings.CutSuffix(path, ".lua")
-		if err != nil || !isLua || entry.Name() == "_spec.lua" {
+		if err != nil || !isLua {
 			return err
 		}
 		text, err := fs.ReadFile(root, path)

@@ -15,7 +15,7 @@ func TestLuaPutsNoLineBreakIntoHeaders(t *testing.T) {
 	}
 	headerAfterLineBreak := regexp.MustCompile(`\\r\\n([A-Za-z-]+:|%s|" *\.\.)`)
 	isProxyCode := func(name string) bool {
-		return strings.HasPrefix(name, "lua/headgate/") && strings.HasSuffix(name, ".lua") && !strings.HasSuffix(name, "_spec.lua")
+		return strings.HasPrefix(name, "lua/headgate/") && strings.HasSuffix(name, ".lua")
 	}
 	var matched []string
 	for _, f := range readMatchingFiles(t, isProxyCode) {

@@ -202,7 +202,7 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 	})
 
 	// The provider never redirects a deleted user back to the gateway, so the recheck never completes, and the user gets no page. The user's
-	// scripts get 401 only a minute later, which lua/spec/login tests with a fake clock.
+	// scripts get 401 only a minute later, which the Lua specs test with a fake clock.
 	t.Run("a deleted user gets no page after a recheck", func(t *testing.T) {
 		t.Parallel()
 		b, page := l.newBrowser(), "http://plain.test/"
