@@ -74,7 +74,6 @@ contents:
   - {src: "docs/start/*.md", dst: /usr/share/doc/headgate/start/, file_info: *file}
   - {src: "docs/applications/*.md", dst: /usr/share/doc/headgate/applications/, file_info: *file}
   - {src: "docs/migration/*.md", dst: /usr/share/doc/headgate/migration/, file_info: *file}
-  - {src: "docs/upgrade/*.md", dst: /usr/share/doc/headgate/upgrade/, file_info: *file}
   - {src: "docs/operations/*", dst: /usr/share/doc/headgate/operations/, file_info: *file}
   - {src: "docs/reference/*.*", dst: /usr/share/doc/headgate/reference/, file_info: *file}
   - {src: "docs/development/*.md", dst: /usr/share/doc/headgate/development/, file_info: *file}

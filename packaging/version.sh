@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the version of the binary and of the packages: the release, the commit's time and the commit, such as
-# 1.0.0+1798955361.g0123456789ab. The time makes dpkg and rpm take a later commit for an upgrade, and needs no tags and no history.
+# 1.1.0+1798955361.g0123456789ab. The time makes dpkg and rpm take a later commit for an upgrade, and needs no tags and no history.
 # A copy of the files that is neither a clone nor made by `git archive` has the release alone.
 #
 #   packaging/version.sh --time   prints the commit's time instead, in Unix seconds, or 0 if it is unknown

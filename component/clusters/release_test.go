@@ -9,11 +9,9 @@ import (
 
 // During a rolling upgrade, gateway hosts with different releases exchange messages about the clusters' traffic shares (recordTopic) and
 // about draining (drainTopic). The samples that were recorded from releases must still decode.
-func TestMessagesOfReleases(t *testing.T) {
-	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
-		samples.DecodeExchanges[group.Message[request], group.Message[response]](t, release.Path(string(recordTopic)+".txt"))
-		samples.DecodeExchanges[group.Message[string], group.Message[HostDrain]](t, release.Path(string(drainTopic)+".txt"))
-	})
+func TestMessagesOfThePreviousRelease(t *testing.T) {
+	samples.DecodeExchanges[group.Message[request], group.Message[response]](t, samples.Previous.Path(string(recordTopic)+".txt"))
+	samples.DecodeExchanges[group.Message[string], group.Message[HostDrain]](t, samples.Previous.Path(string(drainTopic)+".txt"))
 }
 
 // After an upgrade, the files of a release must still be readable: the record of traffic shares, and each cluster's cached endpoints.
@@ -33,7 +31,7 @@ func TestFilesOfReleases(t *testing.T) {
 		if got := record.NamespaceShares["default"]["blue"].Weight; got != 70 {
 			t.Errorf("blue has the weight %d in the namespace default, want 70", got)
 		}
-		wantServices := map[samples.Release]int{"0.4": 2, "0.5": 4, "0.6": 3, "0.7": 3}[release]
+		wantServices := map[samples.Release]int{"0.4": 2, "0.5": 4, "0.6": 3, "0.7": 3, "1.0": 3}[release]
 		for _, cluster := range []string{"blue", "green"} {
 			watcher := clusterWatcher{folder: watcherFolder(stateDir, cluster)}
 			endpointsFile := watcher.cacheFile()

@@ -8,16 +8,14 @@ import (
 )
 
 // Hosts of different releases must see each other's claims, or they could replace their nginx at the same moment.
-func TestTurnsOfReleases(t *testing.T) {
-	samples.ForEachReleaseSince(t, "0.5", func(t *testing.T, release samples.Release) {
-		samples.DecodeExchanges[group.Message[struct{}], group.Message[turnResponse]](t, release.Path(string(turnTopic)+".txt"))
-	})
+func TestTurnsOfThePreviousRelease(t *testing.T) {
+	samples.DecodeExchanges[group.Message[struct{}], group.Message[turnResponse]](t, samples.Previous.Path(string(turnTopic)+".txt"))
 }
 
 // The process that reports a failure and the process that reads it can run different releases.
 func TestFailuresOfReleases(t *testing.T) {
+	samples.DecodeMessages[upgradeResponse](t, samples.Previous.Path("upgrade.txt"), "response")
 	samples.ForEachReleaseSince(t, "0.5", func(t *testing.T, release samples.Release) {
-		samples.DecodeMessages[upgradeResponse](t, release.Path("upgrade.txt"), "response")
 		path := release.HostPath(t, "run/proxy/upgrade-failure.json")
 		want := samples.Decode[failure](t, samples.File(t, path))
 		if got := failureFile(path).read(); got != want {

@@ -9,10 +9,8 @@ import (
 )
 
 // Hosts of different releases compare their served states during a rolling upgrade.
-func TestMessagesOfReleases(t *testing.T) {
-	samples.ForEachReleaseSince(t, "0.5", func(t *testing.T, release samples.Release) {
-		samples.DecodeExchanges[group.Message[message], group.Message[message]](t, release.Path(string(topic)+".txt"))
-	})
+func TestMessagesOfThePreviousRelease(t *testing.T) {
+	samples.DecodeExchanges[group.Message[message], group.Message[message]](t, samples.Previous.Path(string(topic)+".txt"))
 }
 
 // The first sample is from a host that read manifests, and the second from one that read a cluster.

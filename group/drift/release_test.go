@@ -8,8 +8,6 @@ import (
 )
 
 // During a rolling upgrade, hosts of different releases exchange this package's requests and responses.
-func TestMessagesOfReleases(t *testing.T) {
-	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
-		samples.DecodeExchanges[group.Message[request], group.Message[response]](t, release.Path("summary.txt"))
-	})
+func TestMessagesOfThePreviousRelease(t *testing.T) {
+	samples.DecodeExchanges[group.Message[request], group.Message[response]](t, samples.Previous.Path("summary.txt"))
 }

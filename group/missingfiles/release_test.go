@@ -9,8 +9,8 @@ import (
 
 // The current code must decode the messages and the state file that a release wrote, so that hosts can be upgraded one at a time.
 func TestMessagesAndFileOfReleases(t *testing.T) {
+	samples.DecodeExchanges[group.Message[listRequest], group.Message[listResponse]](t, samples.Previous.Path("files.txt"))
 	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
-		samples.DecodeExchanges[group.Message[listRequest], group.Message[listResponse]](t, release.Path("files.txt"))
 		samples.Decode[expectation](t, release.HostFile(t, "new-host-state/expected-files.json"))
 	})
 }

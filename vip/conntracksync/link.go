@@ -197,7 +197,6 @@ func (l *link) dial(ctx context.Context) (*tls.Conn, error) {
 }
 
 func (l *link) writeRecords(ctx context.Context, conn *tls.Conn) error {
-	isOldRelease := conn.ConnectionState().NegotiatedProtocol != currentProtocol
 	for {
 		select {
 		case <-ctx.Done():
@@ -206,9 +205,6 @@ func (l *link) writeRecords(ctx context.Context, conn *tls.Conn) error {
 		}
 		var records []byte
 		l.withLock(func() { records, l.unsent = l.unsent, nil })
-		if isOldRelease {
-			convertToOldProtocol(records)
-		}
 		if _, err := conn.Write(records); err != nil {
 			return err
 		}

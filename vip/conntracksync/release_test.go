@@ -3,11 +3,8 @@ package conntracksync
 import (
 	"bytes"
 	"crypto/tls"
-	"errors"
-	"maps"
 	"net"
 	"net/netip"
-	"slices"
 	"testing"
 
 	"headgate/test/kit/samples"
@@ -28,76 +25,54 @@ var (
 	}
 	sampleOperations = map[string]byte{
 		"put": opPut, "delete": opDelete, "fin": opFIN, "closed": opClosed, "bind": opBind, "cover": opCover, "end": opEnd, "ping": opPing,
+		"assure": opAssure, "opened": opOpened, "ended": opEnded,
 	}
 )
 
 // During a rolling upgrade, hosts of different releases exchange conntrack records. The encoding must therefore stay the same.
-// Releases 0.5 and 0.6 encode the same bytes as 0.4, so they have no samples of their own.
-func TestRecordsAreCompatibleWithEarlierReleases(t *testing.T) {
-	for _, release := range []samples.Release{"0.4", "0.7"} {
-		operations := maps.Clone(sampleOperations)
-		if release != "0.4" {
-			operations["assure"] = opAssure
+func TestRecordsOfThePreviousRelease(t *testing.T) {
+	for label, operation := range sampleOperations {
+		sample := samples.Messages(t, samples.Previous.Path("records.txt"), label)[0]
+		if got := appendRecord(nil, operation, sampleFlow); !bytes.Equal(got, sample) {
+			t.Fatalf("%s: encoded %q, but the previous release expects %q", label, got, sample)
 		}
-		for label, operation := range operations {
-			sample := samples.Messages(t, release.Path("records.txt"), label)[0]
-			if got := appendRecord(nil, operation, sampleFlow); !bytes.Equal(got, sample) {
-				t.Fatalf("%s: encoded %q, but release %s expects %q", label, got, release, sample)
-			}
-			if got, flow := parseRecord((*[recordBytes]byte)(sample)); got != operation || flow != sampleFlow {
-				t.Errorf("%s: decoded %c %+v", label, got, flow)
-			}
+		if got, flow := parseRecord((*[recordBytes]byte)(sample)); got != operation || flow != sampleFlow {
+			t.Errorf("%s: decoded %c %+v", label, got, flow)
 		}
 	}
 }
 
-func TestAnOldReleaseGetsEventsAsEntries(t *testing.T) {
-	for label, op := range map[string]byte{"put": opOpened, "delete": opEnded, "fin": opFIN} {
-		records := appendRecord(appendRecord(nil, op, sampleFlow), op, sampleFlow)
-		convertToOldProtocol(records)
-		if want := bytes.Repeat(samples.Messages(t, "testdata/0.7/records.txt", label)[0], 2); !bytes.Equal(records, want) {
-			t.Errorf("%c becomes %q, want %q", op, records, want)
-		}
+func TestOnlyAHostWithTheSameProtocolIsAccepted(t *testing.T) {
+	var ofPreviousRelease []string
+	for _, name := range samples.Messages(t, samples.Previous.Path("records.txt"), "protocol") {
+		ofPreviousRelease = append(ofPreviousRelease, string(name))
 	}
-}
-
-// With the old protocol, release 0.7 sends neither of its records "missedEnd" and "start".
-func TestBothEndsRecognizeAnOldRelease(t *testing.T) {
-	var ofRelease07 []string
-	for _, name := range slices.Backward(samples.Messages(t, "testdata/0.7/records.txt", "protocol")) { // It prefers the higher number.
-		ofRelease07 = append(ofRelease07, string(name))
-	}
-	ofRelease06, current := []string{"headgate-flows/1"}, []string(nil)
+	current, other := []string{protocol}, []string{"headgate-flows/2", "headgate-flows/1"}
 	for _, c := range []struct {
 		client, server []string
-		want           string
+		want           bool
 	}{
-		{current, current, currentProtocol},
-		{ofRelease06, current, oldProtocol},
-		{current, ofRelease06, oldProtocol},
-		{ofRelease07, current, oldProtocol},
-		{current, ofRelease07, oldProtocol},
+		{ofPreviousRelease, current, true}, {current, ofPreviousRelease, true}, {other, current, false}, {current, other, false},
 	} {
-		var configs []*tls.Config
-		for _, protocols := range [][]string{c.client, c.server} {
-			config, err := newTLSConfig([][]byte{bytes.Repeat([]byte{1}, 32)})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if protocols != nil {
-				config.NextProtos = protocols
-			}
-			configs = append(configs, config)
-		}
-		clientEnd, serverEnd := net.Pipe()
-		client, server := tls.Client(clientEnd, configs[0]), tls.Server(serverEnd, configs[1])
-		accepted := make(chan error, 1)
-		go func() { accepted <- server.HandshakeContext(t.Context()) }()
-		if err := errors.Join(client.HandshakeContext(t.Context()), <-accepted, clientEnd.Close(), serverEnd.Close()); err != nil {
-			t.Fatalf("%+v: %v", c, err)
-		}
-		if got := client.ConnectionState().NegotiatedProtocol; got != c.want {
-			t.Errorf("%+v: the protocol is %q", c, got)
+		if got := canShakeHands(t, c.client, c.server); got != c.want {
+			t.Errorf("%+v: the handshake has succeeded: %t", c, got)
 		}
 	}
+}
+
+func canShakeHands(t *testing.T, clientProtocols, serverProtocols []string) bool {
+	t.Helper()
+	clientConfig, err := newTLSConfig([][]byte{bytes.Repeat([]byte{1}, 32)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	serverConfig := clientConfig.Clone()
+	clientConfig.NextProtos, serverConfig.NextProtos = clientProtocols, serverProtocols
+	clientEnd, serverEnd := net.Pipe()
+	defer clientEnd.Close()
+	defer serverEnd.Close()
+	accepted := make(chan error, 1)
+	go func() { accepted <- tls.Server(serverEnd, serverConfig).HandshakeContext(t.Context()) }()
+	clientErr := tls.Client(clientEnd, clientConfig).HandshakeContext(t.Context())
+	return <-accepted == nil && clientErr == nil
 }

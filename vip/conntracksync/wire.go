@@ -40,23 +40,8 @@ const (
 	opPing = '.'
 )
 
-// These are the names for ALPN. Releases up to 0.7 have oldProtocol, which lacks opOpened and opEnded. Release 0.7 also offers
-// "headgate-flows/2", so that name must not be used again.
-const (
-	currentProtocol = "headgate-flows/3"
-	oldProtocol     = "headgate-flows/1"
-)
-
-func convertToOldProtocol(records []byte) {
-	for i := 0; i < len(records); i += recordBytes {
-		switch records[i] {
-		case opOpened:
-			records[i] = opPut
-		case opEnded:
-			records[i] = opDelete
-		}
-	}
-}
+// protocol is the name for ALPN. A host that offers only other names fails the handshake.
+const protocol = "headgate-flows/3"
 
 func appendRecord(b []byte, op byte, f conntrack.Flow) []byte {
 	b = append(b, op, f.Protocol)
@@ -92,7 +77,7 @@ func newTLSConfig(keys [][]byte) (*tls.Config, error) {
 		return nil, err
 	}
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{currentProtocol, oldProtocol}, SessionTicketsDisabled: true,
+		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol}, SessionTicketsDisabled: true,
 		Certificates: []tls.Certificate{certificate},
 		// The usual checks of name, expiry and issuer are skipped, because VerifyConnection checks the public key itself.
 		ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true,

@@ -10,8 +10,8 @@ import (
 
 const sampleSecret = "this sample key protects nothing"
 
-// packetsOfRelease04 returns the heartbeat packets that release 0.4 encoded to produce testdata/0.4/packets.txt, by their label there.
-func packetsOfRelease04() map[string]packet {
+// samplePackets returns the packets that the previous release has encoded to produce packets.txt, by their label there.
+func samplePackets() map[string]packet {
 	// The values are arbitrary.
 	sample := func(k packetKind, over channelCode) packet {
 		return packet{
@@ -27,17 +27,16 @@ func packetsOfRelease04() map[string]packet {
 	}
 }
 
-// Hosts with different releases exchange heartbeats during a rolling upgrade, so the wire format must stay that of release 0.4.
-// Release 0.5 encodes the same bytes, so it has no samples of its own.
-func TestPacketsOfRelease04(t *testing.T) {
+// Hosts with different releases exchange heartbeats during a rolling upgrade, so the wire format must not change.
+func TestPacketsOfThePreviousRelease(t *testing.T) {
 	ring := keyring{newKey([]byte(sampleSecret))}
-	for label, want := range packetsOfRelease04() {
-		sample := samples.Messages(t, "testdata/0.4/packets.txt", label)[0]
+	for label, want := range samplePackets() {
+		sample := samples.Messages(t, samples.Previous.Path("packets.txt"), label)[0]
 		if got, err := ring.open(sample, want.channel); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: decoded %+v, %v; want %+v", label, got, err, want)
 		}
 		if got := ring[0].seal(want); !bytes.Equal(got, sample) {
-			t.Errorf("%s: encoded %q, but release 0.4 expects %q", label, got, sample)
+			t.Errorf("%s: encoded %q, but the previous release expects %q", label, got, sample)
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"headgate/vip/served"
 )
 
-// statesOfRelease04 returns the messages that release 0.4 encoded to produce testdata/0.4/states.txt, by their label there. Together, the
-// samples set every field of that release.
-func statesOfRelease04() map[string]*message {
+// sampleStates returns the messages that the previous release has encoded to produce states.txt, by their label there. Together, they
+// set every field of that release.
+func sampleStates() map[string]*message {
 	vip := vipID("192.0.2.10")
 	return map[string]*message{
 		"owner": {
@@ -23,20 +23,14 @@ func statesOfRelease04() map[string]*message {
 		},
 		"degraded": {
 			BootID: 2, Sequence: 1, Ready: true, Draining: true, SupportsRing: true, HasGrade: true, Level: 2, GradeCauses: 0b101, Impeded: true,
-			Entries:  []entry{{ID: vip, Claim: claimProbing, CanServe: true, Priority: 1, Term: 4}},
-			Requests: []moveRequest{{Nonce: 9, VIP: vip, To: hostID("edge1")}},
+			AllowsTakeover: true,
+			Entries:        []entry{{ID: vip, Claim: claimProbing, CanServe: true, Priority: 1, Term: 4}},
+			Requests:       []moveRequest{{Nonce: 9, VIP: vip, To: hostID("edge1")}},
 		},
 		"leaving": {
 			BootID: 3, Sequence: 2, Leaving: true, LongLifetime: true, SupportsRing: true, HasGrade: true, HoldsBack: true,
 			Entries: []entry{{ID: vip, Claim: claimAdopting, Priority: 100}},
 		},
-	}
-}
-
-// statesOfRelease05 has a message with LoadedConfig, the only field that release 0.5 has added. Later ones have added none.
-func statesOfRelease05() map[string]*message {
-	vip := vipID("192.0.2.10")
-	return map[string]*message{
 		"serving": {
 			BootID: 4, Sequence: 5, Ready: true, SupportsRing: true, HasGrade: true, Level: 1, GradeCauses: 0b10,
 			Entries:  []entry{{ID: vip, Claim: claimActive, CanServe: true, Priority: 100, Term: 2}},
@@ -50,17 +44,14 @@ func statesOfRelease05() map[string]*message {
 }
 
 // Hosts with different releases exchange these messages during a rolling upgrade, so the encoding must not change.
-func TestStatesOfReleases(t *testing.T) {
-	states := map[samples.Release]map[string]*message{"0.4": statesOfRelease04(), "0.5": statesOfRelease05()}
-	for release, byLabel := range states {
-		for label, want := range byLabel {
-			sample := samples.Messages(t, release.Path("states.txt"), label)[0]
-			if got, err := decode(sample); err != nil || !reflect.DeepEqual(got, want) {
-				t.Errorf("%s: decoded %+v, %v; want %+v", label, got, err, want)
-			}
-			if got := want.encode(); !bytes.Equal(got, sample) {
-				t.Errorf("%s: encoded %q, but release %s expects %q", label, got, release, sample)
-			}
+func TestStatesOfThePreviousRelease(t *testing.T) {
+	for label, want := range sampleStates() {
+		sample := samples.Messages(t, samples.Previous.Path("states.txt"), label)[0]
+		if got, err := decode(sample); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: decoded %+v, %v; want %+v", label, got, err, want)
+		}
+		if got := want.encode(); !bytes.Equal(got, sample) {
+			t.Errorf("%s: encoded %q, but the previous release expects %q", label, got, sample)
 		}
 	}
 }

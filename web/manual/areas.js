@@ -7,7 +7,7 @@ export const areas = [
 
 /** @param {string} url */
 export function areaOf(url) {
-  if (/^upgrade\/|\/CHANGELOG\.html$/.test(url)) return "upgrade";
+  if (/^upgrade-notes\.|\/CHANGELOG\.html$/.test(url)) return "upgrade";
   if (/^repository\/(index|SECURITY|ansible|examples)\b/.test(url)) return "manual";
   return /^(design|development|repository)\//.test(url) ? "contributors" : "manual";
 }

@@ -26,7 +26,7 @@ var releaseFile string
 // version is set by the linker, except under a plain `go build` or `go install`.
 var version string
 
-// Version returns the version of this program, such as "1.0.0+1798955361.g0123456789ab".
+// Version returns the version of this program, such as "1.1.0+1798955361.g0123456789ab".
 func Version() string {
 	if version != "" {
 		return version

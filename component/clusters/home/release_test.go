@@ -8,10 +8,8 @@ import (
 )
 
 // During a rolling upgrade, gateway hosts with different releases talk to each other. So the recorded messages must still decode.
-func TestMessagesOfReleases(t *testing.T) {
-	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
-		samples.DecodeExchanges[group.Message[hostRequest], group.Message[hostResponse]](t, release.Path(string(topic)+".txt"))
-	})
+func TestMessagesOfThePreviousRelease(t *testing.T) {
+	samples.DecodeExchanges[group.Message[hostRequest], group.Message[hostResponse]](t, samples.Previous.Path(string(topic)+".txt"))
 }
 
 // The state files of releases must still be readable.

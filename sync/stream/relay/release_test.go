@@ -9,14 +9,12 @@ import (
 
 // During an upgrade, the old relay process passes a JSON description of its open sockets to the new binary. This binary must be able to
 // read a sample that a release wrote.
-func TestHandoverOfReleases(t *testing.T) {
-	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
-		handover := samples.Decode[state](t, samples.File(t, release.Path("handover.json")))
-		if handover.Format != StateFormat {
-			t.Errorf("the release writes the format %q, but this binary reads %q", handover.Format, StateFormat)
-		}
-		samples.Decode[Table](t, handover.Table)
-	})
+func TestHandoverOfThePreviousRelease(t *testing.T) {
+	handover := samples.Decode[state](t, samples.File(t, samples.Previous.Path("handover.json")))
+	if handover.Format != StateFormat {
+		t.Errorf("the release writes the format %q, but this binary reads %q", handover.Format, StateFormat)
+	}
+	samples.Decode[Table](t, handover.Table)
 }
 
 // A line of a release's access log must still match the current format.
@@ -27,20 +25,16 @@ func TestAccessLogOfReleases(t *testing.T) {
 }
 
 // The TLS child processes of the old binary outlive an upgrade, together with their connections.
-func TestHandoverWithTLSOfReleases(t *testing.T) {
-	samples.ForEachReleaseSince(t, "0.5", func(t *testing.T, release samples.Release) {
-		handover := samples.Decode[state](t, samples.File(t, release.Path("handover-with-tls.json")))
-		if len(handover.Children) == 0 {
-			t.Error("the handover has lost its child process")
-		}
-		samples.Decode[Table](t, handover.Table)
-		samples.Decode[relaytls.Settings](t, samples.File(t, release.Path("tls-settings.json")))
-	})
+func TestHandoverWithTLSOfThePreviousRelease(t *testing.T) {
+	handover := samples.Decode[state](t, samples.File(t, samples.Previous.Path("handover-with-tls.json")))
+	if len(handover.Children) == 0 {
+		t.Error("the handover has lost its child process")
+	}
+	samples.Decode[Table](t, handover.Table)
+	samples.Decode[relaytls.Settings](t, samples.File(t, samples.Previous.Path("tls-settings.json")))
 }
 
 // The new daemon sends its first table to the stream process of the earlier release.
-func TestControlMessagesOfReleases(t *testing.T) {
-	samples.ForEachReleaseSince(t, "0.5", func(t *testing.T, release samples.Release) {
-		samples.DecodeExchanges[Table, Status](t, release.Path("table.txt"))
-	})
+func TestControlMessagesOfThePreviousRelease(t *testing.T) {
+	samples.DecodeExchanges[Table, Status](t, samples.Previous.Path("table.txt"))
 }

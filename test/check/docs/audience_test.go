@@ -8,7 +8,7 @@ import (
 func TestTheManualDescribesOnlyTodaysProduct(t *testing.T) {
 	userPage := regexp.MustCompile(`^docs/((start|applications|operations|migration|reference)/.*|concepts|comparison|security)\.md$`)
 	for fix, pattern := range map[string]string{
-		"move it to docs/upgrade":                          `\b([Rr]eleases?|headgate) 0\.\d`,
+		"move it to docs/upgrade-notes.md":                 `\b([Rr]eleases?|headgate) 0\.\d`,
 		"name tests only in the pages for contributors":    `\bTest[A-Z]\w+`,
 		"state the fact that users need on their own page": `\]\([./]*(design|internals)/[^)]*`,
 	} {

@@ -23,7 +23,7 @@ var sampleFolders = map[string]string{
 	"/var/log/headgate/": "log",
 }
 
-// withoutSample gives the reason for each documented path that has no sample. Add files that are newer than samples.Newest here.
+// withoutSample gives the reason for each documented path that has no sample. Add files that are newer than samples.Previous here.
 var withoutSample = map[string]string{
 	"/etc/headgate/kubeconfig": "Kubernetes defines its format",
 	"/run/headgate/tls/":       "the daemon writes it again from applied.json and includes.json",
@@ -31,13 +31,13 @@ var withoutSample = map[string]string{
 }
 
 func TestEveryDocumentedFileHasASample(t *testing.T) {
-	archive, err := backup.Read(bytes.NewReader(samples.Newest.HostFile(t, "backup.tar.gz")))
+	archive, err := backup.Read(bytes.NewReader(samples.Previous.HostFile(t, "backup.tar.gz")))
 	product.Must(t, err)
 	documented := documentedPaths(t)
 	for _, path := range documented {
 		inBackup := slices.ContainsFunc(archive.Entries, func(e backup.Entry) bool { return e.Path == filepath.Clean(path) })
 		if !inBackup && !hasSample(path) && withoutSample[path] == "" {
-			t.Errorf("files.md lists %s, but release %s has no sample of it; if the file is new, add it to withoutSample", path, samples.Newest)
+			t.Errorf("files.md lists %s, but release %s has no sample of it; if the file is new, add it to withoutSample", path, samples.Previous)
 		}
 	}
 	for path := range withoutSample {
@@ -53,7 +53,7 @@ func TestEveryDocumentedFileHasASample(t *testing.T) {
 func hasSample(path string) bool {
 	for folder, sampleFolder := range sampleFolders {
 		if name, found := strings.CutPrefix(path, folder); found {
-			matches, _ := filepath.Glob(filepath.Join(samples.Newest.Path(sampleFolder), name)) // an invalid pattern matches nothing
+			matches, _ := filepath.Glob(filepath.Join(samples.Previous.Path(sampleFolder), name)) // an invalid pattern matches nothing
 			return len(matches) > 0
 		}
 	}

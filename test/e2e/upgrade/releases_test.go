@@ -52,6 +52,10 @@ const release06 = "testdata/0.6"
 // manifests. It then wrote the backup, interfaces.json and a new binding. The formats of all other files are those of release06.
 const release07 = "testdata/0.7"
 
+// release10 holds the files of release 1.0. Its host took over release07 without the served state, and rebuilt that from the manifests
+// beside a second host. The files that it did not write are links, except for run/proxy/upgrade-failure.json, which is a copy.
+const release10 = "testdata/1.0"
+
 var (
 	sample04 = policySample{
 		dir: release04, recordedAt: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC), hosts: 16, routes: 21, gossipKeyID: "be0166d0",
@@ -68,10 +72,14 @@ var (
 		dir: release07, recordedAt: sample06.recordedAt, hosts: 18, routes: 24, gossipKeyID: sample06.gossipKeyID,
 		sessionCookies: sample05.sessionCookies, hasLogout: true,
 	}
+	sample10 = policySample{
+		dir: release10, recordedAt: sample06.recordedAt, hosts: 18, routes: 24, gossipKeyID: sample06.gossipKeyID,
+		sessionCookies: sample05.sessionCookies, hasLogout: true,
+	}
 )
 
 func forEachPolicySample(t *testing.T, check func(policySample, *testing.T)) {
-	for _, sample := range []policySample{sample03, sample04, sample05, sample06, sample07} {
+	for _, sample := range []policySample{sample03, sample04, sample05, sample06, sample07, sample10} {
 		t.Run(filepath.Base(sample.dir), func(t *testing.T) {
 			t.Parallel()
 			check(sample, t)

@@ -11,13 +11,19 @@ import (
 // Release is a released version, such as "0.5". It is also the name of the folders that hold its samples.
 type Release string
 
-// Newest is the latest release that has samples.
-const Newest Release = "0.7"
+// Previous is the latest release. Only its messages have samples, because no older release runs beside today's code.
+const Previous Release = "1.0"
 
-// releases starts at 0.4, because the earlier releases have samples of only some files, and of no messages.
-func releases() []Release { return []Release{"0.4", "0.5", "0.6", Newest} }
+// The tests build the previous release from its commit. The version is the one that such a build reports.
+const (
+	PreviousCommit  = "c31fe1ec6de43dc099e856e4a18e31044b26f290"
+	PreviousVersion = "1.0.0+1799143348.gc31fe1ec6de4"
+)
 
-// ForEachRelease runs check as a subtest for every release that has a complete set of samples.
+// releases starts at 0.4, because the earlier releases have samples of only some files.
+func releases() []Release { return []Release{"0.4", "0.5", "0.6", "0.7", Previous} }
+
+// ForEachRelease runs check as a subtest for every release that has a complete set of stored files.
 func ForEachRelease(t *testing.T, check func(*testing.T, Release)) {
 	t.Helper()
 	ForEachReleaseSince(t, releases()[0], check)

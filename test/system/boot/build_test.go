@@ -6,18 +6,21 @@ import (
 	"os"
 	"runtime"
 	"testing"
+
+	"headgate/test/kit/samples"
 )
 
 // releases lists the earlier releases from which the tests can upgrade; the flag -from selects one.
 // version is the package version that a build of the commit gets without a git tag.
 var releases = map[string]struct{ commit, version string }{
-	"0.1": {"db51b5235537a4ff5668c662ad70ac027d20f75a", "0.0.0+85.gdb51b5235537"},
-	"0.2": {"b0fddf53fa6caa53278034b58bcf822bc6efd429", "0.0.0+670.gb0fddf53fa6c"},
-	"0.3": {"97204fd189953042e4a4923c03c806bd392b6bc1", "0.3.0+1319.g97204fd18995"},
-	"0.4": {"a82aa044fea0012c72f7a8571683eddbc4bef510", "0.4.0+1628.ga82aa044fea0"},
-	"0.5": {"6029936942010819c1b7ef4edbb68005215e297d", "0.5.0+3079.g602993694201"},
-	"0.6": {"c57e4958f1c72202b1d364176facc8d182c91053", "0.6.0+3369.gc57e4958f1c7"},
-	"0.7": {"6cf5b843907178fb8a4bbed604c9ea4360f86d0e", "0.7.0+1799071611.g6cf5b8439071"},
+	"0.1":                    {"db51b5235537a4ff5668c662ad70ac027d20f75a", "0.0.0+85.gdb51b5235537"},
+	"0.2":                    {"b0fddf53fa6caa53278034b58bcf822bc6efd429", "0.0.0+670.gb0fddf53fa6c"},
+	"0.3":                    {"97204fd189953042e4a4923c03c806bd392b6bc1", "0.3.0+1319.g97204fd18995"},
+	"0.4":                    {"a82aa044fea0012c72f7a8571683eddbc4bef510", "0.4.0+1628.ga82aa044fea0"},
+	"0.5":                    {"6029936942010819c1b7ef4edbb68005215e297d", "0.5.0+3079.g602993694201"},
+	"0.6":                    {"c57e4958f1c72202b1d364176facc8d182c91053", "0.6.0+3369.gc57e4958f1c7"},
+	"0.7":                    {"6cf5b843907178fb8a4bbed604c9ea4360f86d0e", "0.7.0+1799071611.g6cf5b8439071"},
+	string(samples.Previous): {samples.PreviousCommit, samples.PreviousVersion},
 }
 
 // buildPackages builds the deb and rpm packages of the working tree and of the selected earlier release.

@@ -24,12 +24,13 @@ import (
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
+	"headgate/test/kit/samples"
 	"headgate/test/system/ansible/newest"
 )
 
 var (
 	debian   = flag.String("debian", "12", "the release of Debian that the hosts run: 12 or 13")
-	release  = flag.String("from", "0.7", "the release of headgate that is upgraded: 0.1 to 0.7")
+	release  = flag.String("from", string(samples.Previous), "the release of headgate that is upgraded: 0.1 to 1.0")
 	variants = flag.Bool("variants", false, "also run the tests that repeat another one with the rpm or with OpenResty")
 )
 
@@ -46,7 +47,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	oldVersion, newVersion = releases[*release].version, os.Getenv("PACKAGE_VERSION")
 	if oldVersion == "" || debianCodenames[*debian] == "" {
-		fmt.Fprintf(os.Stderr, "-debian %s -from %s: write 12 or 13, and a release from 0.1 to 0.7\n", *debian, *release)
+		fmt.Fprintf(os.Stderr, "-debian %s -from %s: write 12 or 13, and a release from 0.1 to 1.0\n", *debian, *release)
 		os.Exit(2)
 	}
 	if os.Getenv(labDirEnv) != "" {
