@@ -145,25 +145,3 @@ func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 		}
 	})
 }
-
-// LegacyHandler serves an operation in the format of release 0.1, where errors were plain text. Calls must still be audited.
-func TestAliasReturnsErrorsAsPlainText(t *testing.T) {
-	move := Write("move", "POST /move", "", func(_ context.Context, in struct{ Body struct{ Host string } }) (string, error) {
-		if in.Body.Host == "" {
-			return "", Errorf(409, "no\nhost")
-		}
-		return in.Body.Host, nil
-	})
-	trail := audit.New(slog.New(slog.DiscardHandler), nil)
-	legacyHandler := NewServer(nil, NewEvents(), trail).LegacyHandler(move)
-	for body, want := range map[string]string{`{"Host":"a"}`: "200 \"a\"\n", "": "409 no\nhost\n"} {
-		w := httptest.NewRecorder()
-		legacyHandler.ServeHTTP(w, httptest.NewRequest("POST", "/v1/move", strings.NewReader(body)))
-		if got := fmt.Sprint(w.Code, " ", w.Body); got != want {
-			t.Errorf("%q: got %q, want %q", body, got, want)
-		}
-	}
-	if entries := trail.Latest(); len(entries) != 2 {
-		t.Errorf("audit trail: %v, want one entry for each of the two calls", entries)
-	}
-}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"headgate/api/audit"
-	"headgate/internal/socket"
 )
 
 // A write may have to wait for a slow reload of nginx. The limit is shorter than the one minute that the commands wait for a response.
@@ -51,20 +50,6 @@ func (s *Server) jsonHandler(o Operation) http.HandlerFunc {
 func (s *Server) Serve(w http.ResponseWriter, r *http.Request, c Caller) {
 	w.Header().Set("Cache-Control", "no-store")
 	s.mux.ServeHTTP(w, withCaller(w, r, c))
-}
-
-// LegacyHandler returns a handler that serves an operation in the format of release 0.1, which used paths under /v1 on the daemon's admin
-// socket. Its errors are plain text instead of JSON.
-func (s *Server) LegacyHandler(o Operation) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r = withCaller(w, r, LocalCaller(r))
-		out, err := s.runAndAudit(w, r, o)
-		if err != nil {
-			http.Error(w, err.Error(), asError(err).Status)
-			return
-		}
-		socket.WriteJSON(w, http.StatusOK, out)
-	})
 }
 
 func withCaller(w http.ResponseWriter, r *http.Request, c Caller) *http.Request {
@@ -138,8 +123,7 @@ func (o Operation) accessDeniedError(caller Caller) error {
 	return Errorf(http.StatusForbidden, "%s needs the role %s, and you have the role %s", o.ID, o.RequiredRole, caller.Role)
 }
 
-// NoSuchOperation is the error message for an unknown path. Do not change it: the CLI compares responses with this text, which all
-// daemons since release 0.2 send.
+// NoSuchOperation is the error message for an unknown path. Do not change it: the CLI compares responses with this text.
 const NoSuchOperation = "no such operation: " + Prefix + "/openapi.json lists them"
 
 // Unlike ServeMux, serveUnknownRoute responds in JSON.

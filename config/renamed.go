@@ -15,7 +15,7 @@ func renamedKeys() []keyRename {
 	}
 }
 
-// FormerName returns the old name of a renamed key, and any other key unchanged. Use it for output that scripts parse.
+// FormerName returns the old name of a renamed key, and any other key unchanged.
 func FormerName(key string) string {
 	for _, r := range renamedKeys() {
 		if r.current == key {

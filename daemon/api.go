@@ -13,7 +13,6 @@ import (
 	"headgate/api/dashboard"
 	"headgate/api/spec"
 	"headgate/ops/apply"
-	"headgate/ops/backends"
 	"headgate/ops/diff"
 )
 
@@ -96,16 +95,8 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 		"POST /v1/applied":             diff.PreviewSettings(srv.translator.previewConfigMaps),
 		"POST " + admin.ProgrammedPath: srv.inputs.source.programmed,
 		"POST " + admin.GradePath:      http.HandlerFunc(srv.reporter.serveGrade),
-		// This lists the endpoints like the API's /peers, but without pagination.
-		"GET /v1/peers": backends.Handler(srv.telemetry.endpointViews(), srv.syncer.upstreams),
 	}
 	maps.Copy(routes, srv.components.all.Routes())
-	// Also serve these API operations under /v1, the paths that release 0.1 used.
-	for _, o := range srv.operations() {
-		if slices.Contains([]string{"/explain", "/reach", "/accept", "/reload", "/log-level"}, o.Path) {
-			routes[o.Method+" /v1"+o.Path] = srv.api.LegacyHandler(o)
-		}
-	}
 	return routes
 }
 

@@ -41,7 +41,7 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 	if err == nil {
 		return false
 	}
-	// Ignore errors if BGP is not in use, because a VIP process of an older release does not know the command.
+	// A VIP process that does not use BGP needs no restart for these keys.
 	if c.BGPPlan().Empty() || !c.UsesVIPs() {
 		return false
 	}

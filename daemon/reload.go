@@ -68,8 +68,7 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 		case config.ByRestart:
 			report.Restart = append(report.Restart, key.Name)
 		case config.ByVIPRestart:
-			// A renamed key is reported under its old name, because scripts parse this output.
-			report.RestartVIP = append(report.RestartVIP, config.FormerName(key.Name))
+			report.RestartVIP = append(report.RestartVIP, key.Name)
 		}
 	}
 	if !includeFiles.Files.Equal(current.included.Files) && !slices.Contains(report.Reload, includeDirKey) {

@@ -99,7 +99,7 @@ func (r *Replicated[T]) save(value *T) {
 func (r *Replicated[T]) HasSynced() bool { return r.synced.Load() }
 
 // SyncProtocol describes the messages with which hosts compare a replicated value. Each value has its own messages, which must stay
-// compatible with older releases.
+// compatible with the previous release.
 type SyncProtocol[T, Response any] struct {
 	Channel  Channel
 	Announce Call[Response]

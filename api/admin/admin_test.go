@@ -175,9 +175,8 @@ func TestDegraded(t *testing.T) {
 		}, ""},
 		"new binary": {func(s *Status) { s.BinaryVersion = "v2" }, "the daemon is version v1.2.3, and this binary is v2"},
 		"old vip":    {func(s *Status) { s.VIPProcess = &Process{Version: "v1"} }, "the VIP process is version v1, and the daemon is v1.2.3"},
-		"old stream": {func(s *Status) { s.StreamProcess = &Process{} }, "the stream process is version 0.2 or older"},
+		"old stream": {func(s *Status) { s.StreamProcess = &Process{Version: "v1"} }, "the stream process is version v1"},
 		"no stream":  {func(s *Status) { s.StreamProcess = &Process{Error: "gone"} }, "gone; see `systemctl status headgate-stream`"},
-		"kernel":     {func(s *Status) { s.VIPProcess = &Process{Version: s.Version, Faults: []string{"refused"}} }, "refused"},
 		"pending":    {func(s *Status) { s.Pending = []string{"a worker"} }, "not in force yet: a worker"},
 		"state log":  {func(s *Status) { s.StateLog.Error = "full" }, "cannot be written: full"},
 	} {
@@ -251,8 +250,7 @@ func TestFetchStatus(t *testing.T) {
 	}
 }
 
-// Call first tries /api/v1/explain. The test's daemon acts like release 0.1, which knows only /v1/explain, so Call must retry with that
-// legacy path. The handler echoes the request body, but rejects the body "bad" with an error of two lines.
+// The handler echoes the request body, but rejects the body "bad" with an error of two lines.
 func TestCall(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
 	opened, err := Open(t.Context(), dir)
@@ -270,7 +268,7 @@ func TestCall(t *testing.T) {
 		_, _ = w.Write(body)
 	})
 	go func() {
-		ended <- opened.Serve(ctx, Handlers{Status: healthyStatus, Routes: map[string]http.Handler{"POST /v1/explain": explain}})
+		ended <- opened.Serve(ctx, Handlers{Status: healthyStatus, Routes: map[string]http.Handler{"POST /api/v1/explain": explain}})
 	}()
 	callExplain := func(dir, body string) (response string, err error) {
 		err = Call(t.Context(), dir, Request{Method: http.MethodPost, Path: "/explain", Body: body}, &response)
@@ -278,10 +276,6 @@ func TestCall(t *testing.T) {
 	}
 	if got, err := callExplain(dir, "good"); err != nil || got != "good" {
 		t.Errorf("got %q, %v; want the echoed body", got, err)
-	}
-	withLegacyPath := Request{Method: http.MethodPost, Path: "/other", LegacyPath: "/v1/explain", Body: "good"}
-	if err := Call(t.Context(), dir, withLegacyPath, new(string)); err != nil {
-		t.Errorf("by its alias: %v", err)
 	}
 	if _, err := callExplain(dir, "bad"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no; question") {
 		t.Errorf("got %v, want ErrRefused with the handler's error on one line", err)

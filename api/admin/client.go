@@ -32,25 +32,19 @@ func Daemon(runtimeDir string, timeout time.Duration, maxBytes int64) socket.Pee
 
 // Request is an HTTP request to the daemon.
 type Request struct {
-	Method     string // GET if empty
-	Path       string // including the query
-	LegacyPath string // the path that Call tries if the daemon is of release 0.1; "/v1" + Path if empty
-	Header     http.Header
-	Body       any // encoded as JSON, except that api.YAML is sent as it is; nil for no body
+	Method string // GET if empty
+	Path   string // including the query
+	Header http.Header
+	Body   any // encoded as JSON, except that api.YAML is sent as it is; nil for no body
 	// Timeout defaults to 10 s for GET, and to one minute for other methods.
 	Timeout time.Duration
 }
 
-// Call sends a request for "/api/v1" + r.Path over the admin socket, and decodes the JSON body into response. If the daemon is too old
-// for that API, it tries the legacy path. The error of a failed request wraps socket.ErrUnreachable or ErrRefused.
+// Call sends a request for "/api/v1" + r.Path over the admin socket, and decodes the JSON body into response.
+// The error of a failed request wraps socket.ErrUnreachable or ErrRefused.
 func Call(ctx context.Context, runtimeDir string, r Request, response any) error {
-	path := r.Path
-	r.Path = api.Prefix + path
+	r.Path = api.Prefix + r.Path
 	body, err := Send(ctx, runtimeDir, r)
-	if errors.Is(err, errDaemonTooOld) {
-		r.Path = cmp.Or(r.LegacyPath, "/v1"+path)
-		body, err = Send(ctx, runtimeDir, r)
-	}
 	if err != nil {
 		return err
 	}
@@ -60,7 +54,7 @@ func Call(ctx context.Context, runtimeDir string, r Request, response any) error
 	return nil
 }
 
-// FetchStatus returns the daemon's status. It uses a path that all releases serve.
+// FetchStatus returns the daemon's status.
 // The error wraps socket.ErrUnreachable if no daemon runs, or if the caller may not open the socket.
 func FetchStatus(ctx context.Context, runtimeDir string) (Status, error) {
 	return fetchStatusAt(ctx, runtimeDir, "/v1/status")

@@ -17,8 +17,7 @@ const crashShownFor = 10 * time.Minute
 
 // AllConditions returns all conditions of the host.
 //
-// The result combines s.Conditions with the conditions that can be derived from the other fields of the status, without duplicates. The CLI
-// therefore gets conditions even from a daemon of an older release, which sends only those other fields.
+// The result combines s.Conditions with the conditions that can be derived from the other fields of the status, without duplicates.
 func (s Status) AllConditions() health.List {
 	type key struct {
 		code    health.Code

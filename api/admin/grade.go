@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -90,7 +89,6 @@ func (r GradeReport) Equal(other GradeReport) bool {
 }
 
 // AwaitGrade returns the daemon's report as soon as it differs from known, or after GradeWait.
-// A daemon of an older release has no grade. In that case, AwaitGrade immediately returns a healthy report.
 func AwaitGrade(ctx context.Context, runtimeDir string, known GradeReport) (GradeReport, error) {
 	var report GradeReport
 	body, err := json.Marshal(known)
@@ -99,9 +97,6 @@ func AwaitGrade(ctx context.Context, runtimeDir string, known GradeReport) (Grad
 	}
 	request := socket.Request{Method: http.MethodPost, Path: GradePath, Body: body}
 	report, err = socket.CallJSON[GradeReport](ctx, Daemon(runtimeDir, gradeTimeout, MaxGradeBytes), request)
-	if errors.Is(err, socket.ErrOlderRelease) {
-		return GradeReport{Assessment: grade.Healthy()}, nil
-	}
 	if err != nil {
 		return report, fmt.Errorf("ask the daemon for the grade: %w", err)
 	}

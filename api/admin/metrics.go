@@ -66,29 +66,11 @@ func (m *Metrics) Serve(ctx context.Context, l net.Listener) error {
 }
 
 func statusMetrics() metric.Table[Status] {
-	current := slices.Concat(
+	return slices.Concat(
 		daemonMetrics(), sourceMetrics(), syncMetrics(), nginxProcessMetrics(), stateLogMetrics(), healthCheckMetrics(),
 		lossGuardMetrics(), podNetworkMetrics(), servedObjectMetrics(), componentMetrics(), configMetrics(), tracingMetrics(),
 		tlsDependencyMetrics(),
 		groupMetrics(), gradeMetrics(), conditionMetrics())
-	var aliases metric.Table[Status]
-	for _, definition := range current {
-		if former := formerName(definition.Name()); former != "" {
-			aliases = append(aliases, definition.Alias(former))
-		}
-	}
-	return append(current, aliases...)
-}
-
-// formerName returns the name that a metric had in releases 0.1 and 0.2, which is still exported as an alias.
-func formerName(name string) string {
-	switch rest := strings.TrimPrefix(name, "headgate_nginx_"); rest {
-	case "reloads_total", "workers", "restarts_total", "reachable":
-		return "headgate_nginxproc_" + rest
-	case "pushes_total", "dict_capacity_bytes", "dict_free_bytes":
-		return "headgate_luapush_" + rest
-	}
-	return ""
 }
 
 func daemonMetrics() metric.Table[Status] {
@@ -416,5 +398,5 @@ func durationMetrics() metric.Table[*Metrics] {
 	push := metric.Histogram("headgate_nginx_push_duration_seconds",
 		"Time from the first byte of a state update until the proxy acknowledges it.",
 		func(m *Metrics) *metric.Buckets { return m.pushDurations })
-	return metric.Table[*Metrics]{build, push, push.Alias("headgate_luapush_duration_seconds")}
+	return metric.Table[*Metrics]{build, push}
 }

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"slices"
 
 	"headgate/internal/health"
@@ -9,8 +8,7 @@ import (
 
 // Process is the status of a helper process, as the daemon last queried it.
 type Process struct {
-	PID int `json:"pid,omitempty"`
-	// Version is empty if the process is from release 0.2 or older, which does not report it.
+	PID     int    `json:"pid,omitempty"`
 	Version string `json:"version,omitempty"`
 	Error   string `json:"error,omitempty"`
 	// Faults describes what the process fails to serve on this host.
@@ -60,17 +58,8 @@ func (s Status) conditionsOf(p *Process, kind processKind) (list health.List) {
 		list.Add(kind.unreachable, "the %s does not answer: %s; see `systemctl status %s`", kind.name, p.Error, kind.unit)
 	case p.Version != s.Version:
 		c := health.New(health.ProcessOutdated, "the %s is version %s, and the daemon is %s: %s",
-			kind.name, cmp.Or(p.Version, "0.2 or older"), s.Version, kind.upgradeAdvice)
+			kind.name, p.Version, s.Version, kind.upgradeAdvice)
 		list = append(list, c.About(kind.unit).WithRemedy(kind.upgradeRemedy))
-	}
-	// A daemon normally sends the process's faults as conditions too. A daemon of release 0.4 or older sends no conditions, so create them
-	// from the messages.
-	if len(s.Conditions) == 0 {
-		for _, fault := range p.Faults {
-			c := health.New(health.Unknown, "%s", fault).WithRemedy("journalctl -u " + kind.unit + " -n 50")
-			c.Degrades = true
-			list = append(list, c)
-		}
 	}
 	return list
 }

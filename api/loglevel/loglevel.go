@@ -116,10 +116,6 @@ func GetOrSet(ctx context.Context, path string, wanted config.LogLevel) (config.
 		request.Method, request.Body = http.MethodPut, []byte(`{"level":"`+wanted+`"}`)
 	}
 	answer, err := socket.CallJSON[Answer](ctx, socket.Peer{Socket: path, Name: "process", Timeout: timeout, MaxBytes: maxBodyBytes}, request)
-	if errors.Is(err, socket.ErrOlderRelease) {
-		return "", fmt.Errorf("%w: the running version cannot change its log level; restart the process so that it runs the installed version",
-			ErrRefused)
-	}
 	if refused, ok := errors.AsType[*socket.RefusedError](err); ok {
 		return "", fmt.Errorf("%w: %s", ErrRefused, bytes.TrimSpace(refused.Body))
 	}

@@ -1,7 +1,6 @@
 package vipclient
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -17,18 +16,12 @@ func (s *Status) Diagnose(extra ...health.Condition) {
 	s.Degraded = s.Conditions.Messages()
 }
 
-// A process of release 0.4 or older sends only messages, without codes.
+// AllConditions returns s.Conditions, or derives them from the other fields if there are none.
 func (s Status) AllConditions() health.List {
 	if len(s.Conditions) > 0 {
 		return s.Conditions
 	}
-	list := s.deriveConditions()
-	list.AddEach(health.Unknown, without(s.Degraded, list.Messages()))
-	return list
-}
-
-func without(all, unwanted []string) []string {
-	return slices.DeleteFunc(slices.Clone(all), func(entry string) bool { return slices.Contains(unwanted, entry) })
+	return s.deriveConditions()
 }
 
 func (s Status) deriveConditions() (list health.List) {
@@ -36,7 +29,7 @@ func (s Status) deriveConditions() (list health.List) {
 		list = slices.Concat(s.ownConditions(), s.memberConditions(), s.linkConditions(), s.controlPlaneConditions())
 	}
 	if s.Services != nil {
-		list = append(list, s.Services.conditions()...)
+		list = append(list, s.Services.Conditions...)
 	}
 	list.AddEach(health.VIPConfigNotInUse, s.ConfigFaults)
 	list.AddEach(health.BGPSessionFailing, bgpconfig.Status{Sessions: s.BGP}.Problems())
@@ -81,13 +74,11 @@ func (s Status) conflictCondition(v speaker.VIPStatus) health.Condition {
 
 func (s Status) poorHealthCondition() health.Condition {
 	assessment := s.Grade
-	// A VIP process of an older release sends no grade. It hands its VIPs over only when it is down.
-	ownGrade := cmp.Or(assessment.Grade, grade.Down)
 	command := health.RunDoctor
 	if assessment.Has(grade.NodesUnreachable) {
 		command = "headgate reach"
 	}
-	condition := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s", ownGrade, s.DegradedReason)
+	condition := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s", assessment.Grade, s.DegradedReason)
 	return condition.WithRemedy(command)
 }
 
@@ -200,15 +191,5 @@ func (s Status) linkConditions() (list health.List) {
 			list.Add(health.MemberLinkFailing, "%s: %s", c.Peer, c.Message)
 		}
 	}
-	return list
-}
-
-func (services *Services) conditions() (list health.List) {
-	if len(services.Conditions) > 0 {
-		return services.Conditions
-	}
-	// An older VIP process sends messages without codes. Problems lists all of them, and Unserved repeats the ones that stop traffic.
-	list.AddEach(health.ForwardingFailed, services.Unserved)
-	list.AddEach(health.ForwardingIncomplete, without(services.Problems, services.Unserved))
 	return list
 }

@@ -44,8 +44,8 @@ func relay(ctx context.Context, p Paths, path string, request any) (reply RelayR
 	switch {
 	case errors.Is(err, socket.ErrUnreachable) && !errors.Is(err, socket.ErrUndecodable):
 		return reply, errors.New("the VIP process does not answer: systemctl start headgate-vip")
-	case err != nil: // A process that knows the path reports its errors in reply.Error.
-		return RelayResponse{}, errors.New("the VIP process is of an older release: systemctl restart headgate-vip")
+	case err != nil:
+		return RelayResponse{}, err
 	case reply.Error != "":
 		return RelayResponse{Host: reply.Host, Error: reply.Error}, errors.New(reply.Error)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"headgate/config"
+	"headgate/internal/health"
 	"headgate/vip/speaker"
 )
 
@@ -19,8 +20,12 @@ func TestHostConditionsThatDegrade(t *testing.T) {
 		"released":         {func(_ *Status, v *speaker.VIPStatus) { v.Released, v.Obstacle = true, "released" }, ""},
 		"a member is away": {func(s *Status, _ *speaker.VIPStatus) { s.Members = []speaker.MemberStatus{{Host: "c"}} }, ""},
 		// Of the problems with Services, only those that stop traffic (Unserved) degrade the host.
-		"a Service's fault":  {func(s *Status, _ *speaker.VIPStatus) { s.Services = &Services{Problems: []string{"a peer"}} }, ""},
-		"the kernel's fault": {func(s *Status, _ *speaker.VIPStatus) { s.Services = &Services{Unserved: []string{"refused"}} }, "refused"},
+		"a Service's fault": {func(s *Status, _ *speaker.VIPStatus) {
+			s.Services = &Services{Conditions: health.List{health.New(health.ForwardingIncomplete, "a peer")}}
+		}, ""},
+		"the kernel's fault": {func(s *Status, _ *speaker.VIPStatus) {
+			s.Services = &Services{Conditions: health.List{health.New(health.ForwardingFailed, "refused")}}
+		}, "refused"},
 		"link down":          {func(_ *Status, v *speaker.VIPStatus) { v.Obstacle = "eth0 is down" }, "cannot take web: eth0 is down"},
 		"released to nobody": {func(_ *Status, v *speaker.VIPStatus) { v.Released, v.Owner = true, "" }, "web has no owner"},
 		"starting":           {func(_ *Status, v *speaker.VIPStatus) { v.Owner, v.State = "", speaker.Init }, "no owner yet"},

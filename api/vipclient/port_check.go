@@ -2,7 +2,6 @@ package vipclient
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"net/netip"
 	"time"
@@ -101,9 +100,5 @@ func (o Outcome) Failed() bool { return o == Refused || o == Rejected || o == Si
 // CheckPorts makes the VIP process run a port check, which takes some seconds if ports are blocked.
 // The error wraps socket.ErrUnreachable if the process is not running.
 func CheckPorts(ctx context.Context, p Paths) (PortCheck, error) {
-	result, err := socket.CallJSON[PortCheck](ctx, p.process(), socket.Request{Method: http.MethodPost, Path: PortCheckPath})
-	if errors.Is(err, socket.ErrUndecodable) || err != nil && !errors.Is(err, socket.ErrUnreachable) {
-		err = errors.New("the VIP process is of an older release")
-	}
-	return result, err
+	return socket.CallJSON[PortCheck](ctx, p.process(), socket.Request{Method: http.MethodPost, Path: PortCheckPath})
 }

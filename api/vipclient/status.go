@@ -24,7 +24,7 @@ type Status struct {
 	Scheduler string    `json:"scheduler"` // the kernel's scheduling policy for the process
 	// Degraded has a message for each fault that affects the VIPs or their failover.
 	Degraded []string `json:"degraded"`
-	// Conditions has the same entries with their codes. Read it through AllConditions, which also covers older releases.
+	// Conditions has the same entries with their codes.
 	Conditions health.List `json:"conditions,omitempty"`
 
 	speaker.Status
@@ -110,7 +110,7 @@ type Services struct {
 	Flushes  int                  `json:"flushes"`
 	Copies   conntracksync.Status `json:"copies"` // the replication of connection tracking entries
 	Problems []string             `json:"problems,omitempty"`
-	// Conditions has the same entries as Problems, with their codes. A VIP process of release 0.4 or older sends none.
+	// Conditions has the same entries as Problems, with their codes.
 	Conditions health.List `json:"conditions,omitempty"`
 	// Unserved is the subset of Problems that stop traffic.
 	Unserved []string `json:"unserved,omitempty"`

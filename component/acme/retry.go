@@ -41,7 +41,7 @@ func (s *scheduler) retryIfCauseChanged(waiting []*replica.Record, now time.Time
 			settings = s.currentSettings()
 		}
 		failedWith := r.State.FailedWith
-		hasFailureDetails := failedWith.SettingsHash != "" // a host with release 0.3 leaves failedWith empty
+		hasFailureDetails := failedWith.SettingsHash != "" // a record that release 0.3 has stored lacks it
 		lookup, isKnown := s.dnsWatch.latest(r.Name)
 		hasLookupSinceFailure := isKnown && lookup.at.After(r.State.Started)
 		canCompareDNS := hasFailureDetails && hasLookupSinceFailure

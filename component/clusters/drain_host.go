@@ -3,7 +3,6 @@ package clusters
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -35,7 +34,7 @@ func (m *Manager) localDrainStatus(ctx context.Context, name string) HostDrain {
 		var counters map[forward.Key]forward.Stats
 		counters, err = m.host.ForwardingStats(ctx)
 		if err == nil {
-			err = status.countKernelFlows(applied.Result.Model, counters, addresses)
+			status.countKernelFlows(applied.Result.Model, counters, addresses)
 		}
 	}
 	if err != nil {
@@ -123,14 +122,9 @@ func (m *Manager) countSockets(
 	return nil
 }
 
-func (h *HostDrain) countKernelFlows(served *model.Model, counters map[forward.Key]forward.Stats, addresses map[netip.AddrPort]bool) error {
+func (h *HostDrain) countKernelFlows(served *model.Model, counters map[forward.Key]forward.Stats, addresses map[netip.AddrPort]bool) {
 	for _, s := range served.Streams {
 		stats := counters[forward.KeyOf(s)]
-		// The counters come from the VIP process (headgate-vip). An older release of that process reports no addresses.
-		hasOnlyTotal := stats.Active > 0 && stats.ActiveByPeer == nil
-		if s.KernelCanForward() && hasOnlyTotal {
-			return errors.New("its VIP process is of an older release, and cannot count connections by cluster: restart headgate-vip")
-		}
 		for peer, active := range stats.ActiveByPeer {
 			if addresses[peer] {
 				h.KernelConnections += active
@@ -140,5 +134,4 @@ func (h *HostDrain) countKernelFlows(served *model.Model, counters map[forward.K
 	}
 	slices.Sort(h.KernelServices)
 	h.KernelServices = slices.Compact(h.KernelServices)
-	return nil
 }

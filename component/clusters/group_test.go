@@ -51,7 +51,7 @@ type edgeHost struct {
 	*Manager
 	config  config.Config
 	partner *edgeHost // the other host, or nil if this host cannot reach it
-	// runsOlderRelease makes the host respond like release 0.3, which does not support several clusters.
+	// runsOlderRelease makes the host respond as if it did not know the topic.
 	runsOlderRelease bool
 }
 

@@ -37,8 +37,8 @@ type servedCertificate struct {
 	model.Certificate
 	// kind has what a crypto policy judges: the type and size of the key and the signature algorithm, for the whole chain.
 	kind string
-	// serverNames may select the certificate on the running nginx's socket for `headgate explain`.
-	serverNames []string
+	// serverName selects the certificate on the running nginx's socket for `headgate explain`.
+	serverName string
 }
 
 func workingHandshakes(ctx context.Context, stateLog, explainSocket string) ([]handshake, error) {
@@ -81,7 +81,7 @@ func parseCertificate(id string, body []byte) *servedCertificate {
 	}
 	c := &servedCertificate{
 		Certificate: model.Certificate{ID: model.CertificateID(id), Key: key.Bytes},
-		serverNames: []string{luastate.Hash(body) + ".certificate.invalid"},
+		serverName:  luastate.Hash(body) + ".certificate.invalid",
 	}
 	var kinds []string
 	for block, rest := pem.Decode([]byte(stored.Chain)); block != nil; block, rest = pem.Decode(rest) {
@@ -91,9 +91,6 @@ func parseCertificate(id string, body []byte) *servedCertificate {
 		}
 		if len(c.Chain) == 0 {
 			c.NotAfter = parsed.NotAfter
-			if len(parsed.DNSNames) > 0 { // The Lua code of release 0.5 selects certificates only by hostname.
-				c.serverNames = append(c.serverNames, strings.Replace(parsed.DNSNames[0], "*", "trial", 1))
-			}
 		}
 		c.Chain = append(c.Chain, block.Bytes)
 		kinds = append(kinds, kindOf(parsed))
@@ -118,20 +115,15 @@ func kindOf(c *x509.Certificate) string {
 
 // failsAt reports whether the running nginx is known not to serve the handshake. Silence proves nothing, because nginx may be stalled.
 func (h handshake) failsAt(ctx context.Context, explainSocket string) bool {
-	for _, name := range h.certificate.serverNames {
-		conn, err := socket.Dial(ctx, explainSocket)
-		if err != nil {
-			return errors.Is(err, fs.ErrNotExist) // The socket exists only if there is an HTTPS listener.
-		}
-		if _, err = io.WriteString(conn, "PROXY TCP4 127.0.0.1 127.0.0.1 1 1\r\n"); err == nil {
-			err = tls.Client(conn, h.clientConfig(name)).HandshakeContext(ctx)
-		}
-		_ = conn.Close()
-		if err == nil || ctx.Err() != nil {
-			return false
-		}
+	conn, err := socket.Dial(ctx, explainSocket)
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist) // The socket exists only if there is an HTTPS listener.
 	}
-	return true
+	defer conn.Close()
+	if _, err = io.WriteString(conn, "PROXY TCP4 127.0.0.1 127.0.0.1 1 1\r\n"); err == nil {
+		err = tls.Client(conn, h.clientConfig(h.certificate.serverName)).HandshakeContext(ctx)
+	}
+	return err != nil && ctx.Err() == nil
 }
 
 // clientConfig pins the certificate. nginx falls back to its default certificate if it cannot parse one, which must count as a failure.

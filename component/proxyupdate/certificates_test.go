@@ -11,7 +11,7 @@ import (
 
 func TestAPausedNginxExcusesNoCertificate(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
-	h := handshake{&servedCertificate{serverNames: []string{"shop.test"}}, tls.VersionTLS13}
+	h := handshake{&servedCertificate{serverName: "shop.test"}, tls.VersionTLS13}
 	if !h.failsAt(t.Context(), path) {
 		t.Error("a certificate counts although nginx has no HTTPS listener")
 	}

@@ -105,7 +105,7 @@ func (t *turns) poll(ctx context.Context, hosts []string) pollResult {
 	var r pollResult
 	for _, result := range group.CallHosts(ctx, hosts, group.NewCall[turnResponse](t.channel, struct{}{})) {
 		switch {
-		case result.Unsupported(): // the host's release is too old to take part
+		case result.Unsupported(): // the host does not take part
 		case result.Err != nil:
 			r.silenceMessage = result.Host + " does not respond"
 		case result.Response.Claimed:

@@ -20,7 +20,7 @@ import (
 	"headgate/internal/health"
 )
 
-// fakeGroup delivers requests to the handlers of the other hosts. The host "old" runs release 0.4, and the host "hung" never responds.
+// fakeGroup delivers requests to the handlers of the other hosts. The host "old" lacks the topic, and the host "hung" never responds.
 type fakeGroup struct {
 	others   []string
 	handlers map[string]http.Handler
@@ -166,7 +166,7 @@ func TestNoHostBlocksTheOthersForEver(t *testing.T) {
 		reason string // a part of the host's status while it waits, or "" if the host must not wait at all
 		group  fakeGroup
 	}{
-		{name: "release 0.4", group: fakeGroup{others: []string{"old"}}},
+		{name: "unknown topic", group: fakeGroup{others: []string{"old"}}},
 		{name: "no response", reason: "hung does not respond", group: fakeGroup{others: []string{"hung"}}},
 		{name: "a switch that hangs", reason: "until stuck has replaced", group: fakeGroup{others: []string{"stuck"}}},
 		{name: "no VIP process", reason: "no VIP process", group: fakeGroup{err: errors.New("no VIP process")}},

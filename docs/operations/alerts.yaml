@@ -189,11 +189,9 @@ groups:
         annotations: {summary: "Objects have the problem {{ $labels.reason }}. Run headgate status."}
       - alert: HeadgateCertificateExpiresSoon
         # Fires in the last sixth of a certificate's lifetime, and at most 30 days before it expires: 15 days for a certificate of 90 days,
-        # 4 hours for one of a day. The second half of the rule is for hosts of release 0.3, which do not report the lifetime.
+        # 4 hours for one of a day.
         expr: >-
           headgate_build_certificate_expiry_timestamp_seconds - time() < clamp_max(headgate_build_certificate_lifetime_seconds / 6, 30 * 86400)
-          or ((headgate_build_certificate_expiry_timestamp_seconds{certificate!~"@acme/.*"} - time() < 7 * 86400
-          or headgate_build_certificate_expiry_timestamp_seconds - time() < 86400) unless headgate_build_certificate_lifetime_seconds)
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.certificate }} is near the end of its lifetime and has not been renewed. Run headgate certificates."}
       - alert: HeadgateTLSDependencyExpiresSoon

@@ -77,16 +77,13 @@ func TestTheDefaultClass(t *testing.T) {
 			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{Served: []snapshot.Key{old}}, wantServed: "manifest old",
 			wantWarnings: 1, suggestedClass: "edge",
 		},
-		"ours, all served by another gateway host": {
-			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{All: true}, wantServed: "manifest old older", wantWarnings: 2,
-			suggestedClass: "edge",
-		},
 		"two of ours": {
 			classes: []*snapshot.IngressClass{ours, oursYounger}, servedBefore: []snapshot.Key{old}, wantServed: "manifest old", wantWarnings: 1,
 			suggestedClass: "edge2",
 		},
 		"somebody else's": {
-			classes: []*snapshot.IngressClass{theirs}, servedBefore: []snapshot.Key{old}, sharedRecord: &snapshot.Classless{All: true},
+			classes: []*snapshot.IngressClass{theirs}, servedBefore: []snapshot.Key{old},
+			sharedRecord: &snapshot.Classless{Served: []snapshot.Key{old}},
 		},
 		// Without any IngressClass, the warning suggests headgate's built-in class name.
 		"none": {servedBefore: []snapshot.Key{old}, wantServed: "old", wantWarnings: 1, suggestedClass: "headgate"},

@@ -115,7 +115,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 			return &s
 		})
 	case "classless":
-		w.classless = pick(t, "classless", nil, &snapshot.Classless{}, &snapshot.Classless{All: true},
+		w.classless = pick(t, "classless", nil, &snapshot.Classless{},
 			&snapshot.Classless{Served: []snapshot.Key{{Namespace: "m", Name: "i"}, {Namespace: "n", Name: "i"}, {Namespace: "n", Name: "j"}}})
 	case "dns":
 		key := snapshot.Key{Name: pick(t, "name", "up.example", "down.example", "u.n.svc.example")}

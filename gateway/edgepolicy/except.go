@@ -53,8 +53,6 @@ func (p *Policy) readException(block *filter.Block, e Exception) {
 		// The field From limits the exception to some client IPs. The networks themselves are pushed to nginx as a separate object, and
 		// From.Addresses is the name of that object.
 		converted.From = &filter.ExemptClients{Addresses: networks.ID.Name(), Summary: clients.Summary(e.Clients), Methods: e.Methods}
-		// During an upgrade, an nginx worker of release 0.3 may still run. It ignores From, and would exempt all clients. With a method that no
-		// request uses, such a worker exempts nobody. A current worker reads the real methods from From.Methods.
 		converted.Methods = []string{filter.NoMethod}
 		p.ExemptNetworks = append(p.ExemptNetworks, networks)
 	}

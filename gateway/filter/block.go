@@ -78,9 +78,8 @@ type Exception struct {
 	Path string `json:"path,omitzero" show:"plain"`
 	// Methods lists the exempt HTTP methods, and is nil for all methods.
 	//
-	// If From is set, Methods is always [NoMethod], and the real list is From.Methods. This keeps upgrades safe. Workers of release 0.3 keep
-	// running for a while after an upgrade, and do not know From. They would read "GET from 10.0.0.0/8" as "GET from anywhere". With NoMethod,
-	// they exempt no request at all.
+	// If From is set, Methods is always [NoMethod], and the real list is From.Methods. Stored states have this shape. A reader
+	// that ignored From would otherwise take "GET from 10.0.0.0/8" for "GET from anywhere".
 	Methods []string `json:"methods,omitzero" show:"plain"`
 	// From limits the exception to some client IPs. It is nil for all clients.
 	From *ExemptClients `json:"from,omitzero"`

@@ -8,8 +8,7 @@ import "reflect"
 // Each kind of check has its own struct type, so this file works by reflection. All these structs have a slice named List, and each entry
 // of it embeds Origin, which identifies the entry's policy.
 
-// maxCopiedBytes is the size up to which a check is copied into each route. Release 0.3 does not know references, and makes a route that
-// has one fail closed. Ordinary checks are smaller than this limit, and so keep working during a downgrade.
+// maxCopiedBytes is the size up to which a check is copied into each route. Ordinary checks are smaller, and so need no lookup.
 const maxCopiedBytes = 2048
 
 // StoredPrefix begins the names under which the large checks of a kind are pushed.

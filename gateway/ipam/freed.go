@@ -16,7 +16,7 @@ const (
 	// maxFreedBytes limits the text form of a History. The hosts share that text in an annotation of their leader-election Lease, which is
 	// written every few seconds.
 	maxFreedBytes = 32 << 10
-	// requestedMark follows the five fields of a record's text. Release 0.5 ignores it there.
+	// requestedMark follows the five fields of a record's text.
 	requestedMark = "requested"
 )
 
@@ -45,9 +45,7 @@ func (h History) Merge(other History) History {
 	latest := map[ownerAndAddress]Freed{}
 	for _, record := range slices.Concat(h, other) {
 		key := ownerAndAddress{record.Owner, record.Address}
-		if known := latest[key]; record.Serial >= known.Serial {
-			// A host of release 0.5 passes a record on without Requested.
-			record.Requested = record.Requested || (known.Requested && known.Serial == record.Serial)
+		if record.Serial >= latest[key].Serial {
 			latest[key] = record
 		}
 	}

@@ -75,8 +75,7 @@ func TestTheHistoryDoesNotChooseThePool(t *testing.T) {
 		cluster.applyAndExpect(others + " admin=200")
 		cluster.applyAndExpect("")
 		text := cluster.history.Text()
-		fromRelease05 := ParseHistory(strings.ReplaceAll(text, " requested", ""))
-		for _, history := range []History{cluster.history, ParseHistory(text), cluster.history.Merge(fromRelease05)} {
+		for _, history := range []History{cluster.history, ParseHistory(text)} {
 			(&fakeCluster{t: t, history: history}).applyAndExpect(want)
 			(&fakeCluster{t: t, history: history}).applyAndExpect("other=201@public admin=200@public")
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 // allowListKeyPrefix is the prefix of the keys ("pointers") under which the proxy stores IP allow-lists. They use the existing kind
-// "setting", because an older proxy rejects an update that contains an unknown kind.
+// "setting", as they do in stored states.
 const allowListKeyPrefix = "setting/" + model.ClientsPrefix
 
 // AllowListName returns the name by which routes and filters reference an allow-list, or "" for an empty ID.

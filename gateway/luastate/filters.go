@@ -30,8 +30,7 @@ func newRouteFilters(scratch []byte, filters []model.Filter) routeFilters {
 			j.buf = filter.Append(j.buf, f)
 		}
 		if hasStoredChecks(filters) {
-			// An nginx worker of an older release would mistake the reference to a stored check for an empty check. Add a dummy filter that such a
-			// worker does not know, so that it fails closed.
+			// This dummy filter marks a route with references. A worker that does not know it fails closed, instead of taking them for empty checks.
 			j.field("stored").object(func() {})
 		}
 	})
@@ -133,8 +132,8 @@ func decodeAs(zero filter.Describer, body []byte) filter.Describer {
 	return value.(filter.Describer)
 }
 
-// sharedKeyPrefix begins the key under which a shared value is pushed to nginx. It has no prefix of its own, because an older proxy rejects
-// keys with an unknown prefix.
+// sharedKeyPrefix begins the key under which a shared value is pushed to nginx. It has no prefix of its own, because stored states
+// have these keys.
 const sharedKeyPrefix = "setting/"
 
 func sharedSortsBefore(a, b *model.Shared) bool { return a.Name < b.Name }

@@ -40,8 +40,8 @@ type pathTables struct {
 
 // outrankedPrefixes are the prefixes that lose to a regex with a more specific literal start, as "/api" does to "/api/v[12]".
 //
-// Workers of an older release do not know this rule. They would send /api/v1 to the route for /api, and skip the access checks of the
-// regex's route. So these prefixes are in a nested object, which those workers ignore.
+// They are in a nested object, as in stored states. A reader that took them for ordinary prefixes would send /api/v1 to the route for
+// /api, and skip the access checks of the regex's route.
 type outrankedPrefixes struct {
 	pathTables
 	LiteralStarts []string `json:"under" show:"plain"` // one for each regex of the host

@@ -65,9 +65,6 @@ type Encoder struct {
 	loginNames   []model.HostName // the hostnames of logins
 	loginDomains []model.HostName // the cookie domains that loginNames was computed from
 
-	// checkCopier writes large access checks into the routes themselves, for the nginx workers of the previous release. It is nil unless
-	// CopyChecks was called.
-	checkCopier   *checkCopies
 	previousState State
 }
 
@@ -92,7 +89,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	var delta changes
 	e.certificates.encode(&delta, m.Certificates, certificateSortsBefore, certificateObject)
 	gatewayHostEncoder := newRuleEncoding(e.pages, e.routes)
-	e.hosts.encode(&delta, m.Hosts, hostSortsBefore, func(h *model.Host) *Object { return e.hostObject(h, m, gatewayHostEncoder, &delta) })
+	e.hosts.encode(&delta, m.Hosts, hostSortsBefore, func(h *model.Host) *Object { return e.hostObject(h, gatewayHostEncoder, &delta) })
 	if hostsChanged || !slices.Equal(e.loginDomains, m.LoginDomains) {
 		e.pages.dropDeletedHosts(m.Hosts)
 		e.loginNames = e.logins.names(m)
@@ -120,11 +117,8 @@ func (e *Encoder) Encode(m *model.Model) State {
 	return next
 }
 
-func (e *Encoder) hostObject(h *model.Host, m *model.Model, gatewayHostEncoder ruleEncoding, delta *changes) *Object {
+func (e *Encoder) hostObject(h *model.Host, gatewayHostEncoder ruleEncoding, delta *changes) *Object {
 	e.logins.update(h)
-	if e.checkCopier != nil {
-		h = e.checkCopier.withCopies(h, m.Settings.DefaultProfile)
-	}
 	isIngressHost := h.Listener == ""
 	if isIngressHost {
 		return newObject(HostPointer(h), encodeIngressHost(h, e.routes))

@@ -10,9 +10,8 @@ import (
 
 // route says how the requests of a path or rule are served.
 //
-// During an upgrade, workers of the old release still read the new routes. If such a worker ignored an unknown field, such as an IP
-// allow-list, it would admit everybody. So a route with such a feature looks unavailable, and has its real settings in Guarded. Some old
-// workers read Guarded but would ignore its filters, so a route with filters uses Stepped instead.
+// A worker that ignored an unknown field, such as an IP allow-list, would admit everybody. So a route with such a feature looks
+// unavailable, and has its real settings in Guarded, or in Stepped if it has filters. Stored states have this shape too.
 type route struct {
 	routeSettings
 	Guarded  *routeSettings `json:"guarded,omitzero"`

@@ -22,8 +22,6 @@ type Layout struct {
 	// HTTP3 is set if this nginx supports QUIC. Otherwise, a listener's request for HTTP/3 is ignored.
 	HTTP3     bool `json:"HTTP3"`
 	NoThreads bool `json:"NoThreads"`
-	// NginxVersion is not read by Render. It exists only because the `headgate diff` command of the first release expects it.
-	NginxVersion string `json:"NginxVersion"`
 	// Modules are the .so files to load; none where nginx has Lua built in (OpenResty).
 	Modules []string `json:"Modules"`
 	// ModSecurity is the path of nginx's ModSecurity module, and CoreRules lists its rule files. They are loaded only if a route needs them.

@@ -17,9 +17,6 @@ const (
 	// allows 900,000 entries, and each takes 128 bytes in the first dict and 64 in the second. Plugins can also store 2,250 strings of 4 KiB.
 	storeBytes      = literal("128m")
 	storeIndexBytes = literal("64m")
-	// limitsBytes is the dict in which release 0.3 keeps counters and bans. After an upgrade from that release, the key-value store imports
-	// them. The size must not change, because nginx empties a dict that is resized.
-	limitsBytes = literal("32m")
 	// The last two dicts are caches, and evict the least recently used entry. loginsBytes holds refreshed login sessions.
 	// verdictsBytes holds about 60,000 entries: responses of authentication servers, and nonces for Digest authentication.
 	loginsBytes   = literal("8m")
@@ -44,7 +41,6 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 		"lua_shared_dict headgate_clients "+clientsBytes+";",
 		"lua_shared_dict headgate_store "+storeBytes+";",
 		"lua_shared_dict headgate_store_index "+storeIndexBytes+";",
-		"lua_shared_dict headgate_limits "+limitsBytes+";",
 		"lua_shared_dict headgate_logins "+loginsBytes+";",
 		"lua_shared_dict headgate_verdicts "+verdictsBytes+";",
 		"lua_regex_match_limit 100000;",

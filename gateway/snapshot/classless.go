@@ -3,7 +3,6 @@ package snapshot
 import (
 	"slices"
 	"strings"
-	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 )
@@ -12,32 +11,19 @@ import (
 // ingress class but are served anyway, as "namespace/name" separated by spaces.
 const ClasslessAnnotation = "headgate.io/served-without-class"
 
-const (
-	// maxClasslessBytes limits the size of the list, because Kubernetes allows only 256 KiB of annotations per object.
-	maxClasslessBytes = 200 << 10
-	// maxLeaseAge is how long after its last renewal the holder of the Lease still counts as running. It is longer than an upgrade of all
-	// hosts takes.
-	maxLeaseAge = time.Hour
-)
+// maxClasslessBytes limits the size of the list, because Kubernetes allows only 256 KiB of annotations per object.
+const maxClasslessBytes = 200 << 10
 
 // Classless is the shared record of the served Ingresses that name no class, so that all edge hosts serve the same ones.
 type Classless struct {
-	// All means that every Ingress without a class counts as served. It is set while the Lease is held by an older release of headgate, which
-	// writes no annotation. Such a release serves all these Ingresses if its IngressClass is the default.
-	All bool `json:"All"`
 	// Served lists the Ingresses without a class that some host serves, sorted.
 	Served []Key `json:"Served"`
 }
 
 // FromLease reads the record from the Lease. The result is never nil.
-func FromLease(in *coordinationv1.Lease, now time.Time) *Classless {
-	text, annotated := in.Annotations[ClasslessAnnotation]
-	if !annotated {
-		renewed := in.Spec.RenewTime
-		return &Classless{All: renewed != nil && now.Sub(renewed.Time) < maxLeaseAge}
-	}
+func FromLease(in *coordinationv1.Lease) *Classless {
 	c := &Classless{}
-	for entry := range strings.FieldsSeq(text) {
+	for entry := range strings.FieldsSeq(in.Annotations[ClasslessAnnotation]) {
 		if namespace, name, ok := strings.Cut(entry, "/"); ok {
 			c.Served = append(c.Served, Key{Namespace: namespace, Name: name})
 		}
@@ -66,9 +52,6 @@ func (c *Classless) Has(key Key) bool {
 	if c == nil {
 		return false
 	}
-	if c.All {
-		return true
-	}
 	_, has := slices.BinarySearchFunc(c.Served, key, Key.Compare)
 	return has
 }
@@ -80,5 +63,5 @@ func (c *Classless) Equal(o *Classless) bool {
 	if c == o {
 		return true
 	}
-	return c.All == o.All && slices.Equal(c.Served, o.Served)
+	return slices.Equal(c.Served, o.Served)
 }

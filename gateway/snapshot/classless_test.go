@@ -4,26 +4,21 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// The edge hosts record which Ingresses without a class they serve, in an annotation of their Lease. A recently renewed Lease without that
-// annotation belongs to an older release, which serves all Ingresses without a class.
+// The edge hosts record which Ingresses without a class they serve, in an annotation of their Lease.
 func TestFromLease(t *testing.T) {
-	now := time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
 	web, api := Key{"shop", "web"}, Key{"shop", "api"}
 	for name, c := range map[string]struct {
-		annotations  map[string]string
-		sinceRenewal time.Duration
-		want         Classless
-		hasWeb       bool
+		annotations map[string]string
+		want        Classless
+		hasWeb      bool
 	}{
-		"an older release holds the Lease":  {sinceRenewal: time.Second, want: Classless{All: true}, hasWeb: true},
-		"an older release stopped long ago": {sinceRenewal: 48 * time.Hour},
-		"empty annotation":                  {sinceRenewal: time.Second, annotations: map[string]string{ClasslessAnnotation: ""}},
+		"no annotation":    {},
+		"empty annotation": {annotations: map[string]string{ClasslessAnnotation: ""}},
 		"two Ingresses": {
 			annotations: map[string]string{ClasslessAnnotation: "shop/web shop/api"}, want: Classless{Served: []Key{api, web}}, hasWeb: true,
 		},
@@ -33,8 +28,7 @@ func TestFromLease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: c.annotations}}
-			lease.Spec.RenewTime = &metav1.MicroTime{Time: now.Add(-c.sinceRenewal)}
-			got := FromLease(lease, now)
+			got := FromLease(lease)
 			if !got.Equal(&c.want) {
 				t.Errorf("got %+v, want %+v", got, c.want)
 			}
@@ -42,9 +36,6 @@ func TestFromLease(t *testing.T) {
 				t.Errorf("Has(shop/web) = %v, want %v", got.Has(web), c.hasWeb)
 			}
 		})
-	}
-	if got := FromLease(&coordinationv1.Lease{}, now); got.All {
-		t.Error("a Lease that was never held was attributed to an older release")
 	}
 	var none *Classless
 	if none.Has(web) {
@@ -77,7 +68,7 @@ func TestClasslessTextRoundTrip(t *testing.T) {
 			t.Errorf("%d keys: %d were omitted, want omissions only from the full list", n, omitted)
 		}
 		lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{ClasslessAnnotation: text}}}
-		got := FromLease(lease, time.Time{})
+		got := FromLease(lease)
 		if !slices.Equal(got.Served, keys[:n-omitted]) {
 			t.Errorf("%d keys: %d were read back, want the first %d", n, len(got.Served), n-omitted)
 		}

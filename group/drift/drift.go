@@ -11,7 +11,6 @@ package drift
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -22,7 +21,6 @@ import (
 	"time"
 
 	"headgate/group"
-	"headgate/group/gossip"
 	"headgate/internal/tick"
 )
 
@@ -35,8 +33,6 @@ const (
 	// unchanged for stuckTime.
 	stuckTime = time.Minute
 	maxNames  = 5
-	// olderRelease is reported as the version of a host that is too old to take part in the comparison.
-	olderRelease = "an older release"
 	// noResponse is reported as the state of a host whose daemon has not responded for settleTime. Its proxy may be serving an old state.
 	noResponse = "its daemon does not answer"
 )
@@ -253,20 +249,14 @@ func (c *Comparer) exchangeSummaries(ctx context.Context, name string, m *member
 		m.backoff = group.Backoff(m.backoff, err)
 		m.nextAttempt = time.Now().Add(m.backoff)
 	}
-	// An older release does not know this request. Report that as a different version, and not as a silent host.
-	theirSummary := reply.Head.Summary
-	isOlderRelease := errors.Is(err, gossip.ErrOlderRelease)
-	if isOlderRelease {
-		theirSummary = &summary{Version: olderRelease}
-	}
-	hasResponded := err == nil || isOlderRelease
+	hasResponded := err == nil
 	if hasResponded {
 		m.silentSince = time.Time{}
 	} else if m.silentSince.IsZero() {
 		m.silentSince = time.Now()
 	}
 	if hasResponded || !onlyConfirms { // One lost message must not hide a real difference.
-		c.updateMismatches(m, theirSummary)
+		c.updateMismatches(m, reply.Head.Summary)
 	}
 }
 

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"headgate/group"
-	"headgate/group/gossip"
 )
 
 // Hosts differ briefly while a change spreads, so a Comparer reports a difference only after both hosts have been unchanged for 8 s. The
@@ -27,7 +26,6 @@ type edgeHost struct {
 	*Comparer
 	other            *edgeHost
 	requestsReceived atomic.Int32
-	isOlderRelease   atomic.Bool
 	down             atomic.Bool
 
 	mu      sync.Mutex
@@ -92,9 +90,6 @@ func (h *edgeHost) Members(context.Context) ([]string, error) { return []string{
 
 func (h *edgeHost) Call(_ context.Context, _ string, text []byte) ([]byte, error) {
 	h.other.requestsReceived.Add(1)
-	if h.other.isOlderRelease.Load() || h.isOlderRelease.Load() {
-		return nil, gossip.ErrOlderRelease
-	}
 	if h.other.down.Load() || h.down.Load() {
 		return nil, errors.New("its daemon does not run")
 	}
@@ -196,13 +191,9 @@ func TestAPartThatOneHostDoesNotKnowIsNoDifference(t *testing.T) {
 func TestOtherReleases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newPair(t)
-		b.set("version", "0.4")
+		b.set("version", "1.0")
 		advanceTime(20 * time.Second)
-		a.requireDifferences(t, "the version on b differs from this host's: 0.4")
-		b.isOlderRelease.Store(true)
-		a.set("host 7", "2")
-		advanceTime(20 * time.Second)
-		a.requireDifferences(t, "the version on b differs from this host's: an older release")
+		a.requireDifferences(t, "the version on b differs from this host's: 1.0")
 	})
 }
 

@@ -17,12 +17,12 @@ const (
 
 // greeting is the identity that a host presents. It cannot be trusted until the host has proven that it knows the secret.
 type greeting struct {
-	Cluster string `json:"cluster"` // the name of the group of edge hosts
-	Host    string `json:"host"`
-	KeyID   string `json:"key"` // the ID of the secret that the sender uses; "key" and "secret" mean the same here
+	Cluster string // the name of the group of edge hosts
+	Host    string
+	KeyID   string // the ID of the secret that the sender uses; "key" and "secret" mean the same here
 	// RetiredAt is set by a server that knows that the client's key has been retired. It is the time of retirement, in RFC 3339 format.
-	RetiredAt string  `json:"retired,omitempty"`
-	Verdict   verdict `json:"verdict,omitempty"`
+	RetiredAt string
+	Verdict   verdict
 }
 
 type verdict string

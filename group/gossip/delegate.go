@@ -23,8 +23,7 @@ type delegate struct{ g *Gossip }
 const (
 	metaVersion     = 1
 	metaHeaderBytes = 1 + 8
-	// tlsMetaSuffix announces that this process accepts requests over TLS. Release 0.3 and older do not send it, and need the legacy
-	// protocol. The suffix starts with a space, because those releases split the metadata into words, and ignore unknown words.
+	// Release 1.0 uses TLS only with a member whose metadata ends with tlsMetaSuffix.
 	tlsMetaSuffix = " tls"
 	// leavingMetaSuffix is needed because memberlist does not tell its delegate whether a node has left or died.
 	leavingMetaSuffix = " bye"
@@ -52,7 +51,6 @@ func processOf(n *memberlist.Node) process {
 	p := process{host: n.Name, address: addressOf(n).String()}
 	if len(n.Meta) >= metaHeaderBytes && n.Meta[0] == metaVersion {
 		p.instance = binary.BigEndian.Uint64(n.Meta[1:])
-		p.legacy = !bytes.HasSuffix(n.Meta[metaHeaderBytes:], []byte(tlsMetaSuffix))
 	}
 	return p
 }
@@ -103,7 +101,7 @@ func (d *delegate) updateMember(n *memberlist.Node) {
 }
 
 func memberOf(n *memberlist.Node) Member {
-	return Member{Name: n.Name, Address: addressOf(n), Meta: parseMeta(n.Meta), LegacyProtocol: processOf(n).legacy}
+	return Member{Name: n.Name, Address: addressOf(n), Meta: parseMeta(n.Meta)}
 }
 
 func addressOf(n *memberlist.Node) netip.AddrPort {

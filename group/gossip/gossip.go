@@ -148,12 +148,9 @@ type Member struct {
 	Name    string         `json:"name"`
 	Address netip.AddrPort `json:"address"`
 	Meta    []byte         `json:"meta,omitempty"`
-	// LegacyProtocol is true for a host of release 0.3 or older. Messages to and from it have no forward secrecy.
-	LegacyProtocol bool `json:"legacyProtocol,omitempty"`
 }
 
-// KnowsPolicies is a word that a host includes in its Meta if its release enforces EdgePolicies. `headgate doctor` looks for it, to find
-// members that are too old for that.
+// KnowsPolicies is a word in a host's Meta. `headgate doctor` of release 1.0 warns about a member that lacks it.
 const KnowsPolicies = "policies"
 
 // Gossip is this host's membership in the group. It is safe for concurrent use.
@@ -241,7 +238,7 @@ func (g *Gossip) open() error {
 	conf.AdvertiseAddr = g.address.Addr().String()
 	conf.AdvertisePort = int(g.address.Port())
 	g.tlsServer = startChannelServer(g)
-	t.start(g.conditions.record, g.tlsServer.handshake, g.serveLegacy)
+	t.start(g.conditions.record, g.tlsServer.handshake)
 	g.memberlist, err = memberlist.Create(conf)
 	if err != nil {
 		g.tlsServer.stop()

@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"context"
-	"errors"
 	"math"
 	"net/netip"
 )
@@ -56,13 +55,7 @@ func (c Caller) greeting() greeting {
 	return greeting{Cluster: c.Cluster, Host: c.Host, KeyID: c.Secret.ID()}
 }
 
-// sendHello sends a hello to a host whose release is unknown. It tries the legacy protocol first, because an old release would report a TLS
-// connection as a fault. A newer host signals TLS support before the request is sent, and the request then goes over TLS.
 func (c Caller) sendHello(ctx context.Context, address string, hello request) (greeting, peerResponse, error) {
-	peerGreeting, response, err := c.exchangeLegacy(ctx, address, hello)
-	if !errors.Is(err, errSupportsTLS) {
-		return peerGreeting, response, err
-	}
 	const anyHostName = "" // the name of the host at this address is not known in advance
 	client := newChannelClient(c, address, anyHostName)
 	defer client.close()

@@ -3,9 +3,7 @@ package gossip
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
-	"sync/atomic"
 )
 
 var errNoMember = errors.New("it is not in the group")
@@ -15,15 +13,11 @@ type process struct {
 	host     string
 	address  string
 	instance uint64 // a random number that changes with each restart
-	legacy   bool   // The release is too old for TLS. It needs headgate's earlier encryption, called the legacy protocol.
 }
 
-// link sends requests to one member, over TLS or the legacy protocol. A member that restarts gets a new link.
+// link sends requests to one member. A member that restarts gets a new link.
 type link struct {
 	process
-	// legacyConfirmed is true if the member gave an authentic response to the last request in the legacy protocol. That proves that it really
-	// runs an old release, so sendLegacy need not test that again.
-	legacyConfirmed atomic.Bool
 
 	mu     sync.Mutex     // guards client
 	client *channelClient // nil before the first request
@@ -38,13 +32,6 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, pe
 		return greeting{}, peerResponse{}, errNoMember
 	}
 	caller, r := g.prepareRequest(r)
-	if l.legacy {
-		peerGreeting, response, err := l.sendLegacy(ctx, caller, r)
-		if !errors.Is(err, errSupportsTLS) {
-			return peerGreeting, response, err
-		}
-		// The member was upgraded, and its new metadata has not arrived yet. Continue with TLS.
-	}
 	if Topic(r.Op) == TopicConnectivityTest {
 		// Use a new connection for this topic. `headgate doctor` checks firewalls with it, and an established connection would hide a port
 		// that has been closed since.
@@ -53,27 +40,6 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, pe
 		return client.exchange(ctx, r)
 	}
 	return l.clientFor(caller).exchange(ctx, r)
-}
-
-// sendLegacy sends a request in the legacy protocol, which has no forward secrecy. The member's metadata says that it needs this protocol.
-// But an attacker could replay the metadata from before the member's upgrade, to get a request with secrets sent this way.
-//
-// So sendLegacy first sends a hello, a harmless request without secrets. If the member has been upgraded, the hello fails with
-// errSupportsTLS. An attacker cannot answer in the member's place without the group's key.
-func (l *link) sendLegacy(ctx context.Context, caller Caller, r request) (greeting, peerResponse, error) {
-	if !l.legacyConfirmed.Load() {
-		peerGreeting, _, err := caller.exchangeLegacy(ctx, l.address, probeHello())
-		if err != nil || peerGreeting.Verdict != welcome {
-			return peerGreeting, peerResponse{}, err
-		}
-		if peerGreeting.Host != l.host {
-			return peerGreeting, peerResponse{}, fmt.Errorf("host %q answers at %s", peerGreeting.Host, l.address)
-		}
-	}
-	peerGreeting, response, err := caller.exchangeLegacy(ctx, l.address, r)
-	authenticated := err == nil && peerGreeting.Verdict == welcome
-	l.legacyConfirmed.Store(authenticated && peerGreeting.Host == l.host)
-	return peerGreeting, response, err
 }
 
 func (l *link) clientFor(caller Caller) *channelClient {

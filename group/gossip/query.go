@@ -43,7 +43,7 @@ func (t Topic) ForDaemon() bool {
 // ErrOlderRelease reports that a host does not know a topic. Other releases compare its text, so the text must not change.
 var ErrOlderRelease = errors.New("it runs an older release: upgrade it, and restart headgate-vip")
 
-// MaxQueryBytes is the size limit of a query and of its response. This much fits into one frame of the protocol of older releases.
+// MaxQueryBytes is the size limit of a query and of its response. All hosts of a group must agree on it.
 const MaxQueryBytes = 32 << 10
 
 // QueryHandler must respond to a query within three seconds. It must return ErrOlderRelease for an unknown topic.
@@ -52,8 +52,7 @@ type QueryHandler func(topic Topic, payload []byte) ([]byte, error)
 func (g *Gossip) HandleQueries(handler QueryHandler) { g.queryHandler.Store(&handler) }
 
 // Query sends a payload to a member and returns the response, without retrying. The payload and the response are limited to
-// MaxQueryBytes each, or to 3 KiB for topics that headgate 0.2 supports. Errors omit details that vary between attempts, so that
-// repeated failures have the same message.
+// MaxQueryBytes each. Errors omit details that vary between attempts, so that repeated failures have the same message.
 func (g *Gossip) Query(ctx context.Context, host string, topic Topic, payload []byte) ([]byte, error) {
 	if !topic.valid() {
 		return nil, fmt.Errorf("%q is not a valid topic", string(topic))
@@ -85,7 +84,6 @@ func (g *Gossip) handleQuery(topic Topic, payload []byte) ([]byte, error) {
 	return (*handler)(topic, payload)
 }
 
-// unknownOperation returns the error for an unsupported operation. Its text must not change, because other hosts compare it.
 func unknownOperation(op operation) error {
 	return fmt.Errorf("this version does not know %q", string(op))
 }

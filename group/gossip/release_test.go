@@ -1,8 +1,11 @@
 package gossip
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"io"
+	"net"
 	"testing"
 
 	"github.com/hashicorp/memberlist"
@@ -42,14 +45,13 @@ func TestTheCertificateOfThePreviousReleaseProvesTheSecret(t *testing.T) {
 }
 
 // A member's metadata holds the application's text, an instance ID of the process, and a marker for TLS support.
-// A member without the marker counts as legacy.
 func TestMemberMetadataOfThePreviousRelease(t *testing.T) {
 	sample := samples.Messages(t, samples.Previous.Path("identity.txt"), "metadata")[0]
 	if got := string(parseMeta(sample)); got != "vip=7947 policies 192.0.2.1" {
 		t.Errorf("the metadata is %q", got)
 	}
 	const recordedInstanceID = 1 << 40
-	if got := processOf(&memberlist.Node{Meta: sample}); got.instance != recordedInstanceID || got.legacy {
+	if got := processOf(&memberlist.Node{Meta: sample}); got.instance != recordedInstanceID {
 		t.Errorf("the process is %+v", got)
 	}
 }
@@ -57,4 +59,20 @@ func TestMemberMetadataOfThePreviousRelease(t *testing.T) {
 // The daemon learns the members from the VIP process, which may not have been restarted since an upgrade.
 func TestStatusOfThePreviousRelease(t *testing.T) {
 	samples.DecodeMessages[Status](t, samples.Previous.Path("status.txt"), "response")
+}
+
+// The previous release cannot join a host that fails either of these two checks.
+func TestThePreviousReleaseIsToldToUseTLS(t *testing.T) {
+	h := startHost(t, hostSpec{name: "a", secret: NewSecret()})
+	if meta := (&delegate{h.Gossip}).NodeMeta(memberlist.MetaMaxSize); !bytes.HasSuffix(meta, []byte(" tls")) {
+		t.Errorf("the metadata is %q", meta)
+	}
+	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", h.Address().String())
+	must(t, err)
+	defer conn.Close()
+	_, err = io.WriteString(conn, "HGK1")
+	must(t, err)
+	if reply, err := io.ReadAll(conn); err != nil || len(reply) != 16 || !bytes.HasPrefix(reply, []byte("TLS3")) {
+		t.Errorf("the reply is %q, %v", reply, err)
+	}
 }

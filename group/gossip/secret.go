@@ -45,10 +45,8 @@ func (s Secret) Reveal() string { return base64.StdEncoding.EncodeToString([]byt
 func (s Secret) IsZero() bool { return s.raw == "" }
 
 // Key derives a 32-byte key with HKDF-SHA256 (RFC 5869).
-func (s Secret) Key(label string) []byte { return s.derive(nil, label) }
-
-func (s Secret) derive(salt []byte, label string) []byte {
-	key, err := hkdf.Key(sha256.New, []byte(s.raw), salt, label, sha256.Size)
+func (s Secret) Key(label string) []byte {
+	key, err := hkdf.Key(sha256.New, []byte(s.raw), nil, label, sha256.Size)
 	if err != nil {
 		panic(err) // HKDF fails only if more than 255 blocks are requested
 	}

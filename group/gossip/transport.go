@@ -13,15 +13,13 @@ import (
 )
 
 // transport wraps the network transport of memberlist, the gossip library, for two purposes:
-//   - Three protocols share the TCP port: memberlist's own, headgate's TLS channel between hosts, and the legacy protocol that
-//     older releases use instead of TLS. The transport routes each connection by its first bytes.
+//   - memberlist and headgate's TLS channel between hosts share the TCP port. The transport routes each connection by its first bytes.
 //   - memberlist labels its traffic with the name of the group. The transport drops traffic with another label, and reports the sender.
 type transport struct {
 	*memberlist.NetTransport
 	label           string // the name of this host's group
 	recordCondition func(kind Kind, peer, message string)
 	serveTLS        func(net.Conn)
-	serveLegacy     func(net.Conn)
 	packets         chan *memberlist.Packet
 	streams         chan net.Conn
 	dispatchSlots   chan struct{} // a semaphore that limits concurrent calls of dispatch
@@ -60,10 +58,9 @@ func bindError(cfg Config, err error) error {
 	return err
 }
 
-func (t *transport) start(recordCondition func(Kind, string, string), serveTLS, serveLegacy func(net.Conn)) {
+func (t *transport) start(recordCondition func(Kind, string, string), serveTLS func(net.Conn)) {
 	t.recordCondition = recordCondition
 	t.serveTLS = serveTLS
-	t.serveLegacy = serveLegacy
 	t.running.Go(t.forwardPackets)
 	t.running.Go(t.forwardStreams)
 }
@@ -149,6 +146,12 @@ const (
 	labelOffset = 2
 )
 
+// Release 1.0 sends versionProbe before each hello, and uses TLS only if the 16 bytes of the reply begin with "TLS3".
+const (
+	versionProbe = "HGK1"
+	versionReply = "TLS3............"
+)
+
 func (t *transport) dispatch(conn net.Conn) {
 	finished := make(chan struct{})
 	defer close(finished)
@@ -164,8 +167,9 @@ func (t *transport) dispatch(conn net.Conn) {
 		_ = conn.Close() // a port scan, or a peer that has disconnected
 		return
 	}
-	if string(head) == legacyMagic {
-		t.serveLegacy(conn)
+	if string(head) == versionProbe {
+		_, _ = io.WriteString(conn, versionReply) // after a failure, the client tries again
+		_ = conn.Close()
 		return
 	}
 	if head[0] == tlsHandshakeByte {
@@ -188,7 +192,7 @@ func readHeader(conn net.Conn) ([]byte, error) {
 	if err := conn.SetReadDeadline(time.Now().Add(headerTimeout)); err != nil {
 		return nil, fmt.Errorf("set a deadline: %w", err)
 	}
-	head := make([]byte, len(legacyMagic))
+	head := make([]byte, len(versionProbe))
 	if _, err := io.ReadFull(conn, head); err != nil {
 		return nil, fmt.Errorf("read: %w", err)
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"io"
 	"log/slog"
 	"strconv"
@@ -15,41 +14,17 @@ import (
 	"pgregory.net/rapid"
 )
 
-// FuzzEnvelope parses arbitrary bytes as an envelope, the message format of the legacy (pre-TLS) protocol between hosts. An accepted
-// greeting must be safe to log, and an arbitrary payload must never pass authentication.
-func FuzzEnvelope(f *testing.F) {
-	f.Add([]byte(`{"greeting":{"cluster":"c","host":"h","key":"0123abcd","verdict":"welcome"},"random":"AAAA","sealed":"AAAA"}`))
-	f.Add([]byte(`{"greeting":{"host":"\u0000"}}`))
-	receiver := newSealer(Secret{strings.Repeat("s", secretBytes)}, make([]byte, randomBytes), make([]byte, randomBytes))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		e, err := parseEnvelope(b)
-		if err != nil {
+// A greeting comes from an unauthenticated certificate, so one that is accepted must be safe to log.
+func FuzzGreeting(f *testing.F) {
+	f.Add("c", "h", "0123abcd", "")
+	f.Add("c", "\x00", "0123abcd", "\n")
+	f.Fuzz(func(t *testing.T, cluster, host, keyID, retiredAt string) {
+		if (greeting{Cluster: cluster, Host: host, KeyID: keyID, RetiredAt: retiredAt}).validate() != nil {
 			return
 		}
-		for _, text := range []string{e.Greeting.Cluster, e.Greeting.Host, e.Greeting.KeyID, e.Greeting.RetiredAt} {
+		for _, text := range []string{cluster, host, keyID, retiredAt} {
 			if len(text) > maxNameLength || strings.ContainsAny(text, "\n\r\x00\x1b") {
 				t.Fatalf("accepted an unsafe name: %q", text)
-			}
-		}
-		var r request
-		if receiver.open(fromClient, e, &r) == nil {
-			t.Fatal("accepted a payload that was not sealed with the secret")
-		}
-	})
-}
-
-func FuzzFrames(f *testing.F) {
-	f.Add([]byte("\x00\x02{}\x00"))
-	f.Add([]byte{0xff, 0xff, '{'})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		r := bytes.NewReader(b)
-		for {
-			_, err := readFrame(r)
-			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-				return
-			}
-			if r.Len() == 0 {
-				return
 			}
 		}
 	})
@@ -67,46 +42,6 @@ func FuzzLabel(f *testing.F) {
 			t.Fatal("the parsed metadata is longer than the input")
 		}
 	})
-}
-
-// A sealed message must be rejected if it is modified, replayed in another exchange, or reflected back to its sender.
-func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
-	secret := NewSecret()
-	serverRandom := bytes.Repeat([]byte{1}, randomBytes)
-	clientRandom := bytes.Repeat([]byte{2}, randomBytes)
-	exchangeSealer := newSealer(secret, serverRandom, clientRandom)
-	g := greeting{Cluster: "c", Host: "h", KeyID: secret.ID()}
-	sealed, err := exchangeSealer.seal(fromClient, g, request{Op: opRetire, ID: "x"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	good := envelope{Greeting: g, Sealed: sealed}
-	var r request
-	if err := exchangeSealer.open(fromClient, good, &r); err != nil || r.Op != opRetire {
-		t.Fatalf("the unmodified message: %+v, %v", r, err)
-	}
-	renamed, truncated, bitFlipped := good, good, good
-	renamed.Greeting.Host = "other"
-	truncated.Sealed = sealed[1:]
-	bitFlipped.Sealed = bytes.Clone(sealed)
-	bitFlipped.Sealed[0] ^= 1
-	for name, c := range map[string]struct {
-		receiver  sealer
-		direction byte
-		message   envelope
-	}{
-		"another name":       {exchangeSealer, fromClient, renamed},
-		"truncated":          {exchangeSealer, fromClient, truncated},
-		"one flipped bit":    {exchangeSealer, fromClient, bitFlipped},
-		"reflected":          {exchangeSealer, fromServer, good},
-		"another exchange":   {newSealer(secret, clientRandom, clientRandom), fromClient, good}, // the server's random value differs
-		"another secret":     {newSealer(NewSecret(), serverRandom, clientRandom), fromClient, good},
-		"nothing was sealed": {exchangeSealer, fromClient, envelope{Greeting: g}},
-	} {
-		if err := c.receiver.open(c.direction, c.message, &r); err == nil {
-			t.Errorf("%s: accepted", name)
-		}
-	}
 }
 
 // The expected value is "KIND PEER" for a condition, "logged" for a line that goes to headgate's log, and "" for a line that is dropped.

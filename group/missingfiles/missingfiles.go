@@ -187,10 +187,7 @@ func (c *Checker) fetchPeerFiles(ctx context.Context) (files []string, responded
 	// CallAll fails until the VIP process, which tracks the group's members, is running. There are no results then, so Run retries.
 	results, _ := group.CallAll(ctx, c.cfg.Channel, group.NewCall[listResponse](c.cfg.Channel, listRequest{}))
 	for _, result := range results {
-		// A host of release 0.3 does not support this request. Count that as a response without files, so that the wait for the list ends.
-		// Otherwise the list would arrive only after that host's upgrade, perhaps weeks later. A plugin that is being rolled out at that time
-		// would then count as missing.
-		if result.Err != nil && !result.Unsupported() {
+		if result.Err != nil {
 			failed++
 			continue
 		}

@@ -14,8 +14,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"headgate/group/gossip"
 )
 
 const asNewHost, asExistingHost = true, false
@@ -155,16 +153,5 @@ func TestLaterChangesDoNotCountAsMissing(t *testing.T) {
 		newcomer.start(t, asExistingHost)
 		newcomer.expectMissingAfter(t, time.Hour)
 		established.expectMissingAfter(t, 0)
-	})
-}
-
-// A partner that is too old to list its files counts as having none, even after its upgrade.
-func TestNothingIsExpectedOfAnOlderRelease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		established, newcomer := startPair(t, plugin)
-		established.setFault(gossip.ErrOlderRelease)
-		newcomer.expectMissingAfter(t, time.Second)
-		established.setFault(nil) // the upgrade
-		newcomer.expectMissingAfter(t, time.Hour)
 	})
 }

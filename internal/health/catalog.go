@@ -28,12 +28,7 @@ func Catalog() []Kind {
 	return slices.Concat(sourceKinds(), proxyKinds(), hostKinds(), addressKinds(), groupKinds(), applicationKinds())
 }
 
-func kindOf(code Code) Kind {
-	if kind, found := kindsByCode()[code]; found {
-		return kind
-	}
-	return kindsByCode()[Unknown]
-}
+func kindOf(code Code) Kind { return kindsByCode()[code] }
 
 //nolint:gochecknoglobals // a read-only index: the daemon may create thousands of conditions each second
 var kindsByCode = sync.OnceValue(func() map[Code]Kind {

@@ -21,7 +21,6 @@ const (
 	DirectivesRefused        Code = "DirectivesRefused"
 	DirectivesMissing        Code = "DirectivesMissing"
 	FilesMissing             Code = "FilesMissing"
-	Unknown                  Code = "Unknown"
 )
 
 func hostKinds() []Kind {
@@ -120,12 +119,6 @@ func hostKinds() []Kind {
 			Code: FilesMissing, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "files",
 			Meaning: "This host lacks a file that its group has, such as a plugin.",
 			Remedy:  "headgate reload  # after copying the file",
-		},
-		{
-			Code: Unknown, Severity: Warning, Topic: TopicHost,
-			Meaning: "A process of an older release reports a fault without a code. " +
-				"The host counts as degraded if that release treated the fault that way.",
-			Remedy: "headgate vip status",
 		},
 	}
 }

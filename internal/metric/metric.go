@@ -54,15 +54,6 @@ func collectValues[T any](valueType prometheus.ValueType, read func(T, Emit)) fu
 	}
 }
 
-func (f Family[T]) Name() string { return f.name }
-
-// Alias returns a copy of a renamed metric under its former name, so that existing dashboards keep working.
-func (f Family[T]) Alias(formerName string) Family[T] {
-	f.help = "Former name of " + f.name + "."
-	f.name = formerName
-	return f
-}
-
 // Bool converts true to 1 and false to 0.
 func Bool(value bool) float64 { //nolint:revive // flag-parameter: the boolean is the value to convert
 	if value {

@@ -15,7 +15,6 @@ func TestATableYieldsTheScrapeAndTheReference(t *testing.T) {
 	length := Gauge("length", "Length.", func(n float64) float64 { return n })
 	table := Table[float64]{
 		length,
-		length.Alias("old_length"),
 		CounterVec("sent_total", "Sent.", []string{"peer", "result"}, func(n float64, emit Emit) { emit(2*n, "edge-1", "ok") }),
 		Histogram("wait", "Wait.", func(float64) *Buckets { return buckets }),
 	}
@@ -36,7 +35,7 @@ func TestATableYieldsTheScrapeAndTheReference(t *testing.T) {
 		}
 	}
 	for _, line := range []string{
-		"length 7", "old_length 7", "# TYPE sent_total counter", `sent_total{peer="edge-1",result="ok"} 14`, "wait_sum 3",
+		"length 7", "# TYPE sent_total counter", `sent_total{peer="edge-1",result="ok"} 14`, "wait_sum 3",
 	} {
 		if !strings.Contains(scrape.String(), "\n"+line+"\n") {
 			t.Errorf("the scrape lacks %q:\n%s", line, &scrape)
@@ -44,7 +43,6 @@ func TestATableYieldsTheScrapeAndTheReference(t *testing.T) {
 	}
 	wantDocs := []Doc{
 		{Name: "length", Kind: "gauge", Help: "Length."},
-		{Name: "old_length", Kind: "gauge", Help: "Former name of length."},
 		{Name: "sent_total", Kind: "counter", Label: "peer, result", Help: "Sent."},
 		{Name: "wait", Kind: "histogram", Help: "Wait."},
 	}

@@ -5,7 +5,6 @@ package backends
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -46,30 +45,6 @@ type List struct {
 
 // ErrUnknown means that a name matches no upstream, or more than one.
 var ErrUnknown = errors.New("no such Service port")
-
-// Handler serves GET /v1/peers. It responds with a List, or, for ?upstream=NAME, with that upstream's luapush.UpstreamPeers.
-func Handler(proxy Proxy, configured func() []*model.Upstream) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		response, err := buildResponse(r.Context(), proxy, configured(), r.URL.Query().Get("upstream"))
-		switch {
-		case errors.Is(err, ErrUnknown):
-			http.Error(w, err.Error(), http.StatusBadRequest)
-			return
-		case err != nil:
-			http.Error(w, err.Error(), http.StatusBadGateway)
-			return
-		}
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(response) // an error means that the client has disconnected
-	})
-}
-
-func buildResponse(ctx context.Context, proxy Proxy, configured []*model.Upstream, name string) (any, error) {
-	if name == "" {
-		return ListAll(ctx, proxy, configured)
-	}
-	return PeersOf(ctx, proxy, configured, name)
-}
 
 // PeersOf returns the peers of the named upstream. The error wraps ErrUnknown if there is no such upstream.
 func PeersOf(ctx context.Context, proxy Proxy, configured []*model.Upstream, name string) (luapush.UpstreamPeers, error) {

@@ -2,10 +2,8 @@ package backends
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
-	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"testing"
@@ -49,7 +47,7 @@ func configuredUpstreams() []*model.Upstream {
 	}
 }
 
-func TestHandler(t *testing.T) {
+func TestListAllAndPeersOf(t *testing.T) {
 	proxy := &fakeProxy{
 		views: map[string]luapush.UpstreamPeers{
 			"shop/web2/80": {Upstream: "shop/web2/80", Peers: []luapush.PeerView{{Address: "10.0.0.9:80", Share: 1}}},
@@ -59,15 +57,8 @@ func TestHandler(t *testing.T) {
 			Upstreams: []luapush.UpstreamSummary{{Upstream: "shop/web/80", Ejected: 1, InFlight: 3, Panic: true}, {Upstream: "gone/x/1"}},
 		},
 	}
-	h := Handler(proxy, configuredUpstreams)
-	get := func(query string) (int, string) {
-		w := httptest.NewRecorder()
-		h.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/peers"+query, nil))
-		return w.Code, strings.TrimSpace(w.Body.String())
-	}
-	_, body := get("")
-	var got List
-	if err := json.Unmarshal([]byte(body), &got); err != nil {
+	got, err := ListAll(t.Context(), proxy, configuredUpstreams())
+	if err != nil {
 		t.Fatal(err)
 	}
 	// The counts Peers, Draining and Down come from configuredUpstreams. Ejected, InFlight and Panic come from the proxy's overview. The proxy
@@ -80,26 +71,26 @@ func TestHandler(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
 	}
-	// The parameter upstream takes a whole ID, or an ID without its port. "shop/we" is neither.
-	for _, c := range []struct {
-		query  string
-		status int
-		want   string
-	}{
-		{"?upstream=shop/web2", 200, `"upstream":"shop/web2/80"`},
-		{"?upstream=shop/web2/80", 200, `"address":"10.0.0.9:80"`},
-		{"?upstream=shop/web", 400, "matches several Service ports; write one of shop/web/80, shop/web/80#0a1b"},
-		{"?upstream=shop/we", 400, `no such Service port: "shop/we"; write one of those that ` + "`headgate backends` lists"},
-		{"?upstream=shop/web/80", 400, "shop/web/80 has not been pushed yet; try again"}, // configured, but missing from the fake proxy
+	// A name is a whole ID, or an ID without its port. "shop/we" is neither.
+	for _, name := range []string{"shop/web2", "shop/web2/80"} {
+		if view, err := PeersOf(t.Context(), proxy, configuredUpstreams(), name); err != nil || !cmp.Equal(view, proxy.views["shop/web2/80"]) {
+			t.Errorf("%s: %+v, %v", name, view, err)
+		}
+	}
+	for name, want := range map[string]string{
+		"shop/web":    "matches several Service ports; write one of shop/web/80, shop/web/80#0a1b",
+		"shop/we":     `no such Service port: "shop/we"; write one of those that ` + "`headgate backends` lists",
+		"shop/web/80": "shop/web/80 has not been pushed yet; try again", // configured, but missing from the fake proxy
 	} {
-		if status, body := get(c.query); status != c.status || !strings.Contains(body, c.want) {
-			t.Errorf("%s: %d %s, want %d %s", c.query, status, body, c.status, c.want)
+		_, err := PeersOf(t.Context(), proxy, configuredUpstreams(), name)
+		if !errors.Is(err, ErrUnknown) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %s", name, err, want)
 		}
 	}
 	proxy.err = errors.New("nobody answers")
-	for _, query := range []string{"", "?upstream=shop/web2"} {
-		if status, body := get(query); status != http.StatusBadGateway || body != "nobody answers" {
-			t.Errorf("%s: %d %s", query, status, body)
-		}
+	_, listErr := ListAll(t.Context(), proxy, configuredUpstreams())
+	_, peersErr := PeersOf(t.Context(), proxy, configuredUpstreams(), "shop/web2")
+	if !errors.Is(listErr, proxy.err) || !errors.Is(peersErr, proxy.err) {
+		t.Errorf("got %v and %v, want the proxy's error", listErr, peersErr)
 	}
 }

@@ -85,7 +85,7 @@ func (c *Cluster) applyClusterBinding(ctx context.Context, binding *unstructured
 			return err
 		}
 		if removed {
-			c.reportf("WARNING", "Secrets without a grant now count as missing, and hosts of release 0.4 or older stop following the cluster; "+
+			c.reportf("WARNING", "Secrets without a grant now count as missing; "+
 				"check headgate status in a minute, or go back with --secrets all")
 		}
 	}

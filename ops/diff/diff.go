@@ -380,7 +380,6 @@ func problemKey(p admin.Problem) admin.Problem {
 	if p.Name != "" {
 		p.Origin = ""
 	}
-	p.Secret = "" // A daemon of 0.6 or older does not report it.
 	return p
 }
 

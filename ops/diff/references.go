@@ -150,7 +150,7 @@ func compression(profile model.Profile) string {
 func (p profileDescriber) backendTLSSettings(id model.IdentityID) filter.Settings {
 	identity, known := p.identities[id]
 	if !known {
-		// An older daemon sends no details of its identities. The ID is a hash of the content too, so it still reveals a change.
+		// The ID is a hash of the content too, so it still reveals a change.
 		identity.Content = string(id)
 	}
 	secretDescription := identity.Content

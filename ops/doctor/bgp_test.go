@@ -24,7 +24,7 @@ func TestPoolAdvertisedByBothARPAndBGPIsReported(t *testing.T) {
   spec: {myASN: 1, peerASN: 2, peerAddress: 192.0.2.1}}
 `
 	for manifests, want := range map[string][]string{
-		pools + layer2 + peer: {"warn …will gain BGP in addition to ARP, with the peers tor: both -> add the edge hosts as neighbors"},
+		pools + layer2 + peer: {"ok …are announced by both ARP and BGP: both"},
 		pools + layer2:        {"warn …this host has no BGP peer: both -> create a BGPPeer"},
 		pools + peer:          nil,
 	} {

@@ -111,15 +111,6 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 		if m.Name != status.Host {
 			r.ok("%s (%s) is in the group, with our key", m.Name, m.Address)
 		}
-		featuresAreKnown := len(m.Meta) > 0
-		supportsEdgePolicies := slices.Contains(strings.Fields(string(m.Meta)), gossip.KnowsPolicies)
-		if featuresAreKnown && !supportsEdgePolicies {
-			r.warn(
-				"%s runs a release that is too old for EdgePolicies: it serves an Ingress with headgate.io/policies, "+
-					"but does not enforce those policies",
-				m.Name).
-				fix("upgrade headgate on " + m.Name + ", and restart headgate and headgate-vip there, before any object names a policy")
-		}
 	}
 	isOnlyMember := len(status.Members) <= 1 // The list includes this host.
 	if isOnlyMember && len(status.Conditions) == 0 {

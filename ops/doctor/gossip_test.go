@@ -2,31 +2,12 @@ package doctor
 
 import (
 	"os"
-	"strings"
 	"testing"
 
 	"headgate/api/vipclient"
 	"headgate/group/gossip"
 	"headgate/vip/firewall"
 )
-
-// Edge hosts list their features in their gossip metadata. A host whose metadata lacks the word "policies" cannot enforce
-// EdgePolicies, and gets a warning. A host that is still starting has no metadata yet, and gets no warning.
-func TestHostsThatAreTooOldForPoliciesAreNamed(t *testing.T) {
-	doctor := &checker{}
-	doctor.reportMembers(t.Context(), gossip.Status{Host: "new", Members: []gossip.Member{
-		{Name: "new", Meta: []byte("vip=7947 policies 192.0.2.1")}, {Name: "old", Meta: []byte("vip=7947 192.0.2.2")}, {Name: "starting"},
-	}})
-	var warnings []string
-	for _, l := range doctor.lines {
-		if l.Verdict != OK {
-			warnings = append(warnings, l.Message)
-		}
-	}
-	if len(warnings) != 1 || !strings.HasPrefix(warnings[0], "old runs a release that is too old for EdgePolicies") {
-		t.Errorf("%q", warnings)
-	}
-}
 
 // An unreachable host that has never joined the gossip cluster may not be installed yet, so it only gets a warning. It is a failure if
 // the host is in the saved list of members.

@@ -81,7 +81,7 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	}
 	for _, host := range slices.Sorted(maps.Keys(result.QueryErrorsByHost)) {
 		r.warn("not tried: asking %s to connect to this host has failed: %s", host, result.QueryErrorsByHost[host]).
-			fix("headgate doctor on " + host + " tests the connection to this host, unless that host runs an older release")
+			fix("headgate doctor on " + host + " tests the connection to this host")
 	}
 	r.reportInbound(ctx, result.Inbound)
 	r.reportDaemonPorts(ctx, result.Inbound)
@@ -187,7 +187,7 @@ func (r *checker) reportOutbound(ctx context.Context, outbound attempts) {
 	for _, attemptsOnHost := range outbound.groupBy(func(a vipclient.Attempt) string { return a.Host }) {
 		host := attemptsOnHost[0].Host
 		// A refusal on FlowPort, over which the hosts sync the state of connections, is normal. A host listens on that port only once it has a
-		// TCP or UDP service, and a host with release 0.1 never listens there.
+		// TCP or UDP service.
 		failedBetweenHosts := attemptsOnHost.failedFor(vipclient.BetweenHosts).filter(func(a vipclient.Attempt) bool {
 			refusedOnFlowPort := a.Outcome == vipclient.Refused && int(a.Address.Port()) == r.Config.VIP.FlowPort
 			return !refusedOnFlowPort

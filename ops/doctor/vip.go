@@ -269,7 +269,7 @@ func (c vipCheck) findRival(ctx context.Context, group config.VIPGroup, ip netip
 			expected = slices.Clone(member.MACAddresses)
 		}
 	}
-	if len(expected) == 0 && owner != string(c.status.Host) { // A VIP process before 0.6 reports no MAC addresses.
+	if len(expected) == 0 && owner != string(c.status.Host) { // The owner's answer could not be told from a rival's.
 		return nil
 	}
 	own, _ := net.Interfaces() // By default, Linux answers ARP for a local address on every interface.

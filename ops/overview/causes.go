@@ -162,7 +162,7 @@ func mayReportExpiryOf(p admin.Problem, cert admin.Certificate) bool {
 	return isExpiry(p) && mayBeAboutSecret(p, cert.ID)
 }
 
-// mayBeAboutSecret can compare only namespaces if the problem names no Secret, as none does that comes from 0.6 or older.
+// mayBeAboutSecret can compare only namespaces if the problem names no Secret.
 func mayBeAboutSecret(p admin.Problem, secret string) bool {
 	if p.Secret != "" {
 		return p.Secret == secret

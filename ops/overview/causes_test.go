@@ -32,7 +32,6 @@ func TestEachBrokenSecretGetsItsOwnUsers(t *testing.T) {
 }
 
 func TestFailingRoutesAreOneCauseOnlyIfTheyNameTheSameService(t *testing.T) {
-	// Release 0.6 names no Service.
 	for service, want := range map[string]int{"shop/web": 1, "": 2} {
 		failing := health.New(health.RouteFailing, "requests fail")
 		failing.FailureReason, failing.Service = "connection-refused", service

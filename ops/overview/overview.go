@@ -68,11 +68,11 @@ func Of(f Facts) Overview {
 	result.Services, result.Pods = f.countBackends()
 	result.Attention, result.MoreAttention = listAttentionItems(f)
 	self := EdgeHost{Name: result.Host, Self: true, State: status.AllConditions().State(), Since: status.Started, Grade: status.Grade}
-	self.Health, self.Reason = f.localHealth()
+	self.Drained, self.Reason = f.Group.Draining, f.localReason()
 	result.Hosts = []EdgeHost{self}
 	for _, member := range f.Group.Members {
 		h := EdgeHost{Name: string(member.Host), State: vipclient.StateOf(member), Since: member.Since, Grade: member.Grade}
-		h.Health, h.Reason = memberHealth(member)
+		h.Drained, h.Reason = member.Draining, memberReason(member)
 		result.Hosts = append(result.Hosts, h)
 	}
 	for i := range result.Hosts {
@@ -104,40 +104,40 @@ func (f Facts) countBackends() (services, pods int) {
 	return len(serviceNames), len(podAddresses)
 }
 
-func (f Facts) localHealth() (health, reason string) {
+func (f Facts) localReason() string {
 	degraded := f.Status.Degraded()
 	switch g := f.Group; {
 	case !f.Status.Proxy.Reachable:
-		return "unready", "its proxy does not answer"
+		return "its proxy does not answer"
 	case len(g.VIPs) > 0 && !g.Ready:
 		// The VIP process considers the proxy unable to serve, and g.Health holds its reason.
-		return "unready", g.Health
+		return g.Health
 	case g.Draining:
-		return "drained", drainedReason
+		return drainedReason
 	case g.Err != nil:
-		return "degraded", "its VIP process does not answer"
+		return "its VIP process does not answer"
 	case len(degraded) > 0:
-		return "degraded", degraded[0]
+		return degraded[0]
 	case f.Status.Grade.IsFault():
-		return "degraded", f.Status.Grade.Why()
+		return f.Status.Grade.Why()
 	}
-	return "healthy", ""
+	return ""
 }
 
-func memberHealth(m speaker.MemberStatus) (health, reason string) {
+func memberReason(m speaker.MemberStatus) string {
 	switch {
 	case !m.Alive:
-		return "down", vipclient.WhyDown(m)
+		return vipclient.WhyDown(m)
 	case m.Error != "":
-		return "degraded", m.Error
+		return m.Error
 	case m.Leaving:
-		return "unready", "it is stopping"
+		return "it is stopping"
 	case !m.Ready:
-		return "unready", "its proxy cannot serve"
+		return "its proxy cannot serve"
 	case m.Draining:
-		return "drained", drainedReason
+		return drainedReason
 	case m.Grade.Grade.Level() > 0:
-		return "degraded", m.Grade.Why()
+		return m.Grade.Why()
 	}
-	return "healthy", ""
+	return ""
 }

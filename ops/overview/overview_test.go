@@ -79,7 +79,7 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 
 // Each fault must produce exactly one attention item, whose remedy is the command in the map's key.
 func TestEachFaultHasARemedy(t *testing.T) {
-	if o := Of(healthyFacts()); len(o.Attention) > 0 || o.Hosts[0].Health != "healthy" {
+	if o := Of(healthyFacts()); len(o.Attention) > 0 || o.Hosts[0].State != health.OK {
 		t.Errorf("want a healthy host without attention items, got %+v", o)
 	}
 	// The "#" in the upstream's ID needs shell quoting.

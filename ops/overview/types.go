@@ -72,10 +72,10 @@ type EdgeHost struct {
 	Self bool   `json:"self"`
 	// State is the host's state as `headgate status` shows it. For another host, it is based only on that host's heartbeats.
 	State health.State `json:"state"`
-	// Health is the older form of State: "healthy", "degraded", "drained", "unready" or "down".
-	Health string `json:"health"`
-	Reason string `json:"reason,omitempty"`
-	// Grade is the host's own rating of how well it can serve. It is omitted if the host runs release 0.3 or older.
+	// Drained is also set if a fault makes State degraded.
+	Drained bool   `json:"drained,omitempty"`
+	Reason  string `json:"reason,omitempty"`
+	// Grade is the host's own rating of how well it can serve.
 	Grade grade.Assessment `json:"grade,omitzero"`
 	// Since is the time when the host came up or went down.
 	Since time.Time `json:"since,omitzero"`

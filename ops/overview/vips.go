@@ -66,7 +66,7 @@ func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.
 	var ineligible []Candidate
 	for _, view := range v.Views {
 		host := hosts[view.Host]
-		_, reason := memberHealth(host)
+		reason := memberReason(host)
 		isOperational := host.Alive && host.Ready && !host.Leaving
 		if isOperational && view.Able {
 			eligible = append(eligible, election.Candidate{
@@ -85,7 +85,7 @@ func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.
 	}
 	list := make([]Candidate, 0, len(v.Views))
 	for _, c := range election.Rank(v.Name, eligible) {
-		_, reason := memberHealth(hosts[c.Host]) // an eligible host may still be drained or degraded
+		reason := memberReason(hosts[c.Host]) // an eligible host may still be drained or degraded
 		list = append(list, Candidate{Host: string(c.Host), Priority: int(c.Priority), Eligible: true, Reason: reason})
 	}
 	return append(list, ineligible...)

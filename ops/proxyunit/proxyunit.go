@@ -193,11 +193,6 @@ func (p *Proxy) Reload(ctx context.Context) (upgrade *proxyupdate.Result, err er
 	if err := p.RepairFolders(); err != nil {
 		return nil, err
 	}
-	// An nginx that an older release started may still keep its response cache in memory. Move the cache to disk.
-	if err := assemble.PlaceCache(p.paths); err != nil {
-		p.log.Warn("the response cache takes memory: the proxy's unit must be able to write to its folder", "folder", p.paths.Bodies, "err", err)
-	}
-	p.restoreBindings() // The workers of release 0.6 have kept them on disk.
 	if proxyupdate.TakeRequest(p.paths) {
 		result, err := proxyupdate.Upgrade{Config: p.config, Proxy: p.nginx, Control: p.control}.Run(ctx)
 		return &result, err

@@ -47,19 +47,16 @@ const (
 // joinPayload is the JSON in a join string of version 1. The parser rejects unknown fields, so an older release rejects a string that
 // uses a feature which it lacks.
 type joinPayload struct {
-	Cluster    string            `json:"cluster"`
-	Peers      []string          `json:"peers"`
-	Addresses  []string          `json:"addresses,omitempty"`
-	Groups     []payloadVIPGroup `json:"groups,omitempty"`
-	GossipPort uint16            `json:"gossipPort"`
-	VIPPort    uint16            `json:"vipPort"`
-	MTU        int               `json:"mtu"`
-	Secret     string            `json:"secret"`
-	// DirectReturn is omitted when false, so that release 0.2 can still join groups that do not use it.
-	DirectReturn bool `json:"directReturn,omitempty"`
-	// A release without BGP support rejects a string with this field. That is intended: such a release would announce the VIPs by ARP.
-	BGP *config.BGP `json:"bgp,omitempty"`
-	// Release 0.4 and older reject a string with this field.
+	Cluster      string               `json:"cluster"`
+	Peers        []string             `json:"peers"`
+	Addresses    []string             `json:"addresses,omitempty"`
+	Groups       []payloadVIPGroup    `json:"groups,omitempty"`
+	GossipPort   uint16               `json:"gossipPort"`
+	VIPPort      uint16               `json:"vipPort"`
+	MTU          int                  `json:"mtu"`
+	Secret       string               `json:"secret"`
+	DirectReturn bool                 `json:"directReturn,omitempty"`
+	BGP          *config.BGP          `json:"bgp,omitempty"`
 	ControlPlane *config.ControlPlane `json:"controlPlane,omitempty"`
 }
 

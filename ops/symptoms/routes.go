@@ -81,8 +81,7 @@ func conditionForServerErrors(
 			faultCount += float64(summary.Failed)
 		}
 	}
-	// A host that runs release 0.4 records no reasons, so its errors are in errorCount but not in failures. Treat every error that is not a
-	// known refusal as a fault.
+	// An error whose reason was not recorded is in errorCount but not in failures. Treat every error that is not a known refusal as a fault.
 	faultCount = max(faultCount, errorCount-refusalCount)
 	switch {
 	case len(refusals) > 0 && !exceedsThresholds(faultCount, faultCount/float64(route.Requests)):
@@ -118,7 +117,6 @@ func conditionWithReason(summary failure.Summary, whyClosed WhyClosed) health.Co
 	return condition
 }
 
-// Hosts that run release 0.4 or older count errors but record no reasons.
 func conditionWithoutReason(route traffic.RouteFigures, whyClosed WhyClosed) health.Condition {
 	requests := fmt.Sprintf("%.0f%% of the requests for %s", 100*route.ErrorShare, cmp.Or(route.Host, "any host"))
 	if closedReason, problemID := whyClosed(route.RouteKey); closedReason != "" {

@@ -50,18 +50,6 @@ func chownSavedState(folder string, worker Account) error {
 	return errors.Join(err, root.Close())
 }
 
-// PlaceCache moves the response cache of a running nginx to disk. It is needed if an older release has started that nginx, and has left the
-// cache in memory. PlaceCache acts only if the folders for bodies are already on disk, which shows that this nginx may write to p.Bodies.
-func PlaceCache(p Paths) error {
-	// PlaceBodies links all temporary folders together, so it is enough to check the first.
-	info, err := os.Lstat(filepath.Join(p.Temp, nginxconf.TempFolders()[0]))
-	bodiesOnDisk := err == nil && info.Mode()&fs.ModeSymlink != 0
-	if bodiesOnDisk {
-		return linkFoldersToDisk(p, Account{}, nginxconf.CacheFolders()) // the zero Account leaves the owners unchanged
-	}
-	return nil
-}
-
 func linkFoldersToDisk(p Paths, worker Account, folders []string) error {
 	for _, folder := range folders {
 		target := filepath.Join(p.Bodies, folder)

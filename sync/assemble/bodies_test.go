@@ -66,27 +66,6 @@ func TestPlaceBodiesWithoutAccess(t *testing.T) {
 	}
 }
 
-// TestPlaceCache simulates an upgrade while nginx runs, in which `nginx -t` has already created the cache folder in memory.
-// The cache must move to disk only if nginx already stores its bodies there.
-func TestPlaceCache(t *testing.T) {
-	for _, bodiesAreOnDisk := range []bool{false, true} {
-		p, cacheFolder := makeTestPaths(t), nginxconf.CacheFolders()[0]
-		err := os.Mkdir(filepath.Join(p.Temp, cacheFolder), 0o700)
-		if bodiesAreOnDisk {
-			// Simulate an earlier release, which has linked only the folders for bodies.
-			err = errors.Join(err, linkFoldersToDisk(p, Account{}, nginxconf.TempFolders()))
-		}
-		if err := errors.Join(err, PlaceCache(p)); err != nil {
-			t.Fatal(err)
-		}
-		target, _ := os.Readlink(filepath.Join(p.Temp, cacheFolder))
-		cacheIsOnDisk := target == filepath.Join(p.Bodies, cacheFolder)
-		if cacheIsOnDisk != bodiesAreOnDisk {
-			t.Errorf("bodies on disk: %t; the cache is linked to %q", bodiesAreOnDisk, target)
-		}
-	}
-}
-
 func TestLogoutsFollowAChangeOfTheWorkersAccount(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root to change the owner of a file")

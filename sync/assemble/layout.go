@@ -37,8 +37,7 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 	return nginxconf.Layout{
 		Daemon:         c.Proxy.Mode == config.External, // nginx handles the upgrade signals USR2 and WINCH when daemonized
 		HTTP2Directive: m.Features.HTTP2Directive, HTTP3: m.Features.HTTP3, NoThreads: m.Features.NoThreads, Modules: m.Modules,
-		NginxVersion: m.Version,
-		ModSecurity:  m.Features.ModSecurity, CoreRules: m.Features.CoreRules, Brotli: m.Features.Brotli,
+		ModSecurity: m.Features.ModSecurity, CoreRules: m.Features.CoreRules, Brotli: m.Features.Brotli,
 		User: m.Worker.User, Group: m.Worker.Group,
 		InGroup:   c.InGroup(),
 		OpenFiles: m.OpenFiles, CAPaths: m.CAPaths,

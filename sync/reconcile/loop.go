@@ -237,7 +237,7 @@ type Loop struct {
 	ports          portTracker
 	reloadLimiter  reloadLimiter
 	failedReload   reloadBackoff
-	encoder        compatibleEncoder
+	encoder        *luastate.Encoder
 	renderCache    nginxconf.Cache
 	waits          inputWaits
 	unread         unreadWait
@@ -263,7 +263,7 @@ func New(cfg Config) *Loop {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	l := &Loop{
-		cfg: cfg, log: cfg.Log, encoder: compatibleEncoder{Encoder: luastate.NewEncoder()},
+		cfg: cfg, log: cfg.Log, encoder: luastate.NewEncoder(),
 		snapshotRequests:    make(chan chan StateSnapshot),
 		reconfigureRequests: make(chan reconfigureRequest),
 		catchUpRequests:     make(chan chan catchUpResult),

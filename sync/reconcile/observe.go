@@ -88,9 +88,6 @@ func (l *Loop) fetchProxyState(ctx context.Context) (luapush.State, error) {
 	}
 	l.nextStatus.Proxy = observed
 	l.unreachableCause = nil
-	if now := time.Now(); l.encoder.adaptTo(observed, &l.cfg, now) {
-		l.debounce.requestPass(now)
-	}
 	return observed, nil
 }
 

@@ -130,7 +130,7 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 	}
 }
 
-// Hosts of 0.7 and older send no events, so their copies must get past the owner's entries in TIME_WAIT too.
+// Copies that arrive without events must get past the owner's entries in TIME_WAIT too.
 func TestAnyHostReplacesAnotherClosedConnection(t *testing.T) {
 	l := newSweepLab(t)
 	table, closed, rival := l.sender.table, flowFrom(1), flowFrom(2)

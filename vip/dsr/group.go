@@ -70,8 +70,8 @@ type offer struct {
 	OfferedPorts []byte `json:"able,omitempty"` // the concatenated fingerprints of these ports, big-endian
 	// Obstacles says, for a limited number of other ports, why the host cannot serve them.
 	Obstacles map[uint32]string `json:"obstacles,omitempty"`
-	// Faults lists the Kubernetes nodes that fail this host's probes. This must be a separate list from Obstacles, because a host of release
-	// 0.3 turns DSR off for the whole Service when it sees an obstacle. The probes would then stop, and never notice the node's recovery.
+	// Faults lists the Kubernetes nodes that fail this host's probes. This must be a separate list from Obstacles, because an obstacle
+	// turns DSR off for the whole Service. The probes would then stop, and never notice the node's recovery.
 	Faults []fault `json:"faults,omitempty"`
 	// Draining lists the ports for which DSR was turned off, but to which the host still has open DSR connections.
 	Draining []uint32 `json:"draining,omitempty"`

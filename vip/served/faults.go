@@ -63,7 +63,7 @@ func (t *Tracker) allReadOurCluster() bool {
 		}
 	}
 	if t.memory.GroupCluster.Identity == "" {
-		return agreeing > 0 // Do not wait for all partners, because one that runs an older release never reports a cluster.
+		return agreeing > 0 // Do not wait for all partners, because one without a daemon never reports a cluster.
 	}
 	// Every other host must agree. That includes configured hosts that are down (expectedMembers), and live hosts that are not configured
 	// (aliveMembers). Right after its start, this host may not know all of them yet. So it also waits for the first report of a partner.

@@ -7,7 +7,7 @@ import (
 
 // A cluster is identified by the UID of its Service default/kubernetes, which Kubernetes creates again if somebody deletes it. A host
 // that reads a new UID with an unchanged kubeconfig keeps reporting the old one until a partner has read the new one too. The group then
-// adopts it, because that is the only UID that a new host, or one of release 0.5, can know.
+// adopts it, because that is the only UID that a new host can know.
 
 func (s *State) lastReadUID() string { return cmp.Or(s.ReadUID, s.Cluster) }
 

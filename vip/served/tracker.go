@@ -194,7 +194,7 @@ func (t *Tracker) SetMembers(alive []string, expected int) {
 	t.expectedMembers = expected
 }
 
-// SkipCheck stops waiting for the first Report, for example because all partners run an older release that sends none. While a host waits
+// SkipCheck stops waiting for the first Report, for example because no partner answers. While a host waits
 // for that Report, its Summary has the flag Unchecked.
 func (t *Tracker) SkipCheck() { t.firstReportWaitIsOver = true }
 

@@ -253,10 +253,8 @@ func (m *machine) buildMessage(now time.Time) *message {
 		Leaving:      m.isStopping(),
 		LongLifetime: m.appliedLifetime >= m.Timing.LongLifetime,
 
-		SupportsRing: true,
-		RingEnabled:  m.DrainTime > 0,
+		RingEnabled: m.DrainTime > 0,
 
-		HasGrade:    true,
 		Level:       m.grade.Grade.Level(),
 		GradeCauses: m.grade.Bits(),
 		HoldsBack:   m.isReluctantToTakeVIPs(now),

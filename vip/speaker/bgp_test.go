@@ -246,7 +246,7 @@ func TestLoneHostRestartsWithItsRoutes(t *testing.T) {
 	}
 }
 
-// One host serves a VIP by ARP, as release 0.2 always does, and the other announces the same VIP by BGP. Each must act as if alone.
+// One host serves a VIP by ARP, and the other announces the same VIP by BGP. Each must act as if alone.
 func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
 	arp := newVIP("192.0.2.10")
 	sim := newSimulation(t, 1, 2, arp)

@@ -70,16 +70,15 @@ func TestADeafOwnerIsReplacedWithBGP(t *testing.T) {
 func TestADeafOwnerStaysWhereItsOwnElectionWouldKeepIt(t *testing.T) {
 	ignoreGrade := func(m *machine) { m.IgnoreGrade = true }
 	for name, prepare := range map[string]func(owner, standby *simHost){
-		"it is healthy":                    func(owner, _ *simHost) { owner.setFaults() },
-		"it only has a full disk":          func(owner, _ *simHost) { owner.setFaults(grade.DiskUnwritable) },
-		"all hosts have lost the nodes":    func(_, standby *simHost) { standby.setFaults(grade.NodesUnreachable) },
-		"the standby probes no nodes":      func(_, standby *simHost) { standby.setFaults(grade.DaemonLost) },
-		"the standby is drained":           func(_, standby *simHost) { standby.drain() },
-		"the standby's proxy is dead":      func(_, standby *simHost) { standby.proxyUp = false },
-		"moveByGrade is off on the owner":  func(owner, _ *simHost) { owner.command(ignoreGrade) },
-		"moveByGrade is off on the other":  func(_, standby *simHost) { standby.command(ignoreGrade) },
-		"the administrator has chosen it":  func(owner, _ *simHost) { owner.command(func(m *machine) { m.pin(m.vipStates[0]) }) },
-		"it runs a release without grades": func(owner, _ *simHost) { owner.ungraded = true },
+		"it is healthy":                   func(owner, _ *simHost) { owner.setFaults() },
+		"it only has a full disk":         func(owner, _ *simHost) { owner.setFaults(grade.DiskUnwritable) },
+		"all hosts have lost the nodes":   func(_, standby *simHost) { standby.setFaults(grade.NodesUnreachable) },
+		"the standby probes no nodes":     func(_, standby *simHost) { standby.setFaults(grade.DaemonLost) },
+		"the standby is drained":          func(_, standby *simHost) { standby.drain() },
+		"the standby's proxy is dead":     func(_, standby *simHost) { standby.proxyUp = false },
+		"moveByGrade is off on the owner": func(owner, _ *simHost) { owner.command(ignoreGrade) },
+		"moveByGrade is off on the other": func(_, standby *simHost) { standby.command(ignoreGrade) },
+		"the administrator has chosen it": func(owner, _ *simHost) { owner.command(func(m *machine) { m.pin(m.vipStates[0]) }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := startGroup(t, 2, newVIP("192.0.2.10"))

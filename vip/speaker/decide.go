@@ -195,9 +195,7 @@ func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *
 		return
 	}
 	switch {
-	// declinesOffer is true only if the owner runs an older version of headgate, and has made the offer before it learned that this host is
-	// unhealthy.
-	case ownerEntry.OfferedTo == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry):
+	case ownerEntry.OfferedTo == hostID(m.Host):
 		change := stateChange{to: Active, reason: HandedOver, member: owner.host}
 		if !owner.readyFor(ownerEntry) {
 			change.reason = OwnerUnready

@@ -13,9 +13,6 @@ import (
 // The health grade applies to the whole host. Two kinds of VIP do not follow it:
 //   - A VIP is "impeded" on a host that cannot fully serve it. The host counts as down for that VIP.
 //   - A VIP is "independent" if it needs neither the proxy nor the cluster. The grade does not affect it.
-//
-// Older releases of headgate send no grade. Instead, they say "I am down" by sending the lowest priority. In a group that mixes releases,
-// this host must understand that signal (memberLevel), and must send it too (lowersPriority).
 
 // These delays keep VIPs from flapping.
 const (
@@ -182,75 +179,33 @@ func (m *machine) ownLevel(vip *vipState) int {
 }
 
 func (m *machine) memberLevel(peer *member, e *entry) int {
-	sendsGrade := peer.lastMessage.HasGrade // false for an older release
-	// The lowest priority means "down for this VIP" in two cases. In any other message, it says nothing about health.
-	//   - The member runs an older release, which has no other way to say that it is down.
-	//   - The message has the flag Impeded. Its grade covers the whole host, so the member uses the priority to mark the VIPs that it
-	//     cannot fully serve.
-	signalsByPriority := !sendsGrade || peer.lastMessage.Impeded
-	if signalsByPriority && e.Priority == election.MinPriority {
+	// The grade covers the whole host, so a member with the flag Impeded uses the lowest priority to mark the VIPs that it cannot fully serve.
+	// In any other message, that priority says nothing about health.
+	if peer.lastMessage.Impeded && e.Priority == election.MinPriority {
 		return grade.Down.Level()
 	}
 	if e.independent {
 		return grade.Current.Level()
 	}
-	if sendsGrade {
-		return peer.lastMessage.Level
-	}
-	// Suppose that the API server fails. All hosts become stale, but an older release cannot say so. If it counted as healthy, all VIPs
-	// would move to it. So assume that it has this host's level, but at worst stale.
-	return min(m.grade.Grade.Level(), grade.Stale.Level())
+	return peer.lastMessage.Level
 }
 
-// lowersPriority reports whether this host publishes the lowest priority for the VIP. It always does so for an impeded VIP. Otherwise, it
-// does so only to keep a member with an older release from handing the VIP to this host, because such a member ignores the grade.
-func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
+// lowersPriority reports whether this host publishes the lowest priority for the VIP, so that no member hands it the VIP.
+func (m *machine) lowersPriority(vip *vipState) bool {
 	if vip.impeded {
 		return true
 	}
 	if vip.Independent {
 		return false
 	}
-	thisHostIsDown := m.grade.Grade == grade.Down && !m.IgnoreGrade
-	unhealthyOrRecovering := m.grade.Grade != grade.Current || m.isReluctantToTakeVIPs(now)
-	unwillingBackup := vip.state != Active && unhealthyOrRecovering // This host does not own the VIP, and does not want it.
+	// This host must not get the VIP if its routes do not match the group's, for example because it reads another cluster. A member that has
+	// no configuration to compare cannot notice that by itself, and would hand the VIP to this host again and again.
 	for _, peer := range m.members {
-		e := peer.lastMessage.entryFor(vip.id)
-		if e == nil {
-			continue
-		}
-		// This host must not get the VIP if its routes do not match the group's, for example because it reads another cluster. A member notices
-		// that by itself only if its release compares the loaded configurations.
-		memberComparesConfigs := peer.lastMessage.LoadedConfig.Known()
-		if !memberComparesConfigs && m.mismatchesGroup() {
-			return true // an older release would hand the VIP to this host again and again
-		}
-		if peer.lastMessage.HasGrade { // The member's release understands grades, and needs no other signal.
-			continue
-		}
-		// The member ignores grades. A host that is down always sends it the lowest priority. An unwilling backup does so too, unless the member
-		// is down, because even an unwilling backup serves better than that member.
-		memberIsDown := e.Priority == election.MinPriority
-		leavesToMember := unwillingBackup && !memberIsDown
-		if thisHostIsDown || leavesToMember {
+		if peer.lastMessage.entryFor(vip.id) != nil && !peer.lastMessage.LoadedConfig.Known() && m.mismatchesGroup() {
 			return true
 		}
 	}
 	return false
-}
-
-// declinesOffer reports whether this host ignores the owner's offer to hand the VIP over.
-//
-// Suppose that this host has just lowered its priority. An owner with an older release has not received that yet, and offers the VIP
-// because of the earlier, higher priority. That offer is outdated, so this host declines it.
-func declinesOffer(vip *vipState, owner *member, ownerEntry *entry) bool {
-	// An offer is never declined if the owner cannot keep the VIP, or if the administrator has ordered the move (Manual).
-	ownerCanServe := owner.lastMessage.Ready && ownerEntry.CanServe
-	ownerIsLeaving := owner.lastMessage.Draining || owner.lastMessage.Leaving
-	if !ownerCanServe || ownerIsLeaving || ownerEntry.Manual {
-		return false
-	}
-	return vip.priorityLowered && !owner.lastMessage.HasGrade
 }
 
 // pin keeps a VIP that the administrator has moved here, until the health of this host gets worse than it is now.

@@ -9,30 +9,15 @@ import (
 	"headgate/vip/grade"
 )
 
-// Some tests include "ungraded" hosts. These run release 0.3, which sends no grade.
-
-// setFaults replaces the host's faults, so a call without arguments makes it healthy. A host with release 0.3 ignores all faults except
-// NodesUnreachable.
+// setFaults replaces the host's faults, so a call without arguments makes it healthy.
 func (h *simHost) setFaults(facts ...grade.Fact) {
 	assessment := grade.Healthy()
 	for _, fact := range facts {
-		if !h.ungraded || fact == grade.NodesUnreachable {
-			assessment = assessment.With(fact, "")
-		}
+		assessment = assessment.With(fact, "")
 	}
 	h.sim.addTrace("%s is %s", h.name, assessment)
 	h.grade = assessment
 	h.command(func(m *machine) { m.setGrade(h.clock(), assessment) })
-}
-
-// withoutGrade returns a message as release 0.3 writes and understands it.
-func (s *simulation) withoutGrade(state []byte) []byte {
-	m, err := decode(state)
-	if err != nil {
-		return state
-	}
-	m.HasGrade = false
-	return m.encode()
 }
 
 func (s *simulation) serving() (hosts []*simHost) {
@@ -52,10 +37,9 @@ func (s *simulation) servedWithout(h *simHost) func() bool {
 	return func() bool { return len(s.serving()) > 0 && !h.serves(s.vips[0]) }
 }
 
-func startGradedGroup(t *testing.T, hosts int, v VIP, ungradedIndexes ...int) *simulation {
+func startGradedGroup(t *testing.T, hosts int, v VIP) *simulation {
 	sim := newSimulation(t, 1, hosts, v)
-	for i, h := range sim.hosts {
-		h.ungraded = slices.Contains(ungradedIndexes, i)
+	for _, h := range sim.hosts {
 		h.start()
 	}
 	sim.run(3 * time.Second)
@@ -109,18 +93,16 @@ func TestGradeOverridesPreemptSettings(t *testing.T) {
 // An outage of the API server makes all hosts stale. They notice its beginning and its end at different times.
 func TestCommonFaultMovesNothing(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		for _, ungradedIndexes := range [][]int{nil, {0}, {1}, {2}, {0, 1}} {
-			for rotation := range 3 {
-				sim := startGradedGroup(t, 3, v, ungradedIndexes...)
-				for i, h := range sim.hosts {
-					// The three hosts notice the outage after 0, 2.25 and 4.5 s, and recover in reverse order. The variable rotation changes which host is
-					// first.
-					delay := time.Duration((rotation+i)%3) * 2250 * time.Millisecond
-					sim.after(delay, func() { h.setFaults(grade.SourceUnreadable) })
-					sim.after(20*time.Second-delay, func() { h.setFaults() })
-				}
-				sim.wantStable(33 * time.Second)
+		for rotation := range 3 {
+			sim := startGradedGroup(t, 3, v)
+			for i, h := range sim.hosts {
+				// The three hosts notice the outage after 0, 2.25 and 4.5 s, and recover in reverse order. The variable rotation changes which host is
+				// first.
+				delay := time.Duration((rotation+i)%3) * 2250 * time.Millisecond
+				sim.after(delay, func() { h.setFaults(grade.SourceUnreadable) })
+				sim.after(20*time.Second-delay, func() { h.setFaults() })
 			}
+			sim.wantStable(33 * time.Second)
 		}
 	})
 }
@@ -139,17 +121,14 @@ func TestNothingMovesBackToAHostThatIsNoBetter(t *testing.T) {
 	})
 }
 
-// A host that boots must not get the VIP before its daemon has read the cluster, whatever the state of its partner. The partner is healthy
-// ("current"), stale, or runs release 0.3.
+// A host that boots must not get the VIP before its daemon has read the cluster, whatever the state of its partner.
 func TestBootingHostWaitsForItsFirstSync(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		for _, partnerState := range []string{"current", "stale", "0.3"} {
+		for _, partnerState := range []string{"current", "stale"} {
 			sim := startGradedGroup(t, 2, v)
 			initialServers := sim.serving()
 			h := initialServers[0]
 			partner := sim.hostAfter(h)
-			partner.ungraded = partnerState == "0.3"
-			partner.command(func(m *machine) { m.lastPublishedMessage = nil }) // makes the partner publish again, in the format of its release
 			h.powerOff()
 			sim.run(2 * time.Second)
 			if partnerState == "stale" {
@@ -236,28 +215,25 @@ func TestFlappingFaultIsDamped(t *testing.T) {
 func TestAtLeastHalfOfAnImpairedECMPGroupKeepsAnnouncing(t *testing.T) {
 	for hosts := 2; hosts <= 5; hosts++ {
 		for impaired := 1; impaired <= hosts; impaired++ {
-			for _, ungraded := range [][]int{nil, {hosts - 1}} {
-				t.Run(fmt.Sprintf("%d of %d, ungraded %v", impaired, hosts, ungraded), func(t *testing.T) {
-					sim := startGradedGroup(t, hosts, newVIP("192.0.2.10", withMode(ByAll)), ungraded...)
-					for _, h := range sim.hosts[:impaired] {
-						h.setFaults(grade.DiskUnwritable)
+			t.Run(fmt.Sprintf("%d of %d", impaired, hosts), func(t *testing.T) {
+				sim := startGradedGroup(t, hosts, newVIP("192.0.2.10", withMode(ByAll)))
+				for _, h := range sim.hosts[:impaired] {
+					h.setFaults(grade.DiskUnwritable)
+				}
+				for end := sim.now + 8*time.Second; sim.now < end; sim.run(20 * time.Millisecond) {
+					if n := len(sim.serving()); 2*n < hosts {
+						sim.fail("only %d hosts announce", n)
 					}
-					for end := sim.now + 8*time.Second; sim.now < end; sim.run(20 * time.Millisecond) {
-						if n := len(sim.serving()); 2*n < hosts {
-							sim.fail("only %d hosts announce", n)
-						}
-					}
-					// Impaired hosts withdraw, but at most half of the group. If all are impaired, none is better, so all keep announcing.
-					want := hosts - min(impaired, hosts/2)
-					if impaired == hosts {
-						want = hosts
-					}
-					// The exact number is checked only if all hosts send their grades.
-					if got := len(sim.serving()); ungraded == nil && got != want {
-						sim.fail("%d hosts announce, want %d", got, want)
-					}
-				})
-			}
+				}
+				// Impaired hosts withdraw, but at most half of the group. If all are impaired, none is better, so all keep announcing.
+				want := hosts - min(impaired, hosts/2)
+				if impaired == hosts {
+					want = hosts
+				}
+				if got := len(sim.serving()); got != want {
+					sim.fail("%d hosts announce, want %d", got, want)
+				}
+			})
 		}
 	}
 }
@@ -270,15 +246,12 @@ func TestStaleHostsAllLeaveAnECMPGroup(t *testing.T) {
 	sim.runUntil("only the current host announces", 6*time.Second, sim.servedBy(sim.hosts[0]))
 }
 
-// NodesUnreachable is the only fault that release 0.3 knows. It must move the VIP from an old host to a new one, and the other way round.
-func TestLostNodesMoveVIPsBetweenReleases(t *testing.T) {
+func TestLostNodesMoveVIPs(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		for ungradedIndex := range 2 {
-			sim := startGradedGroup(t, 2, v, ungradedIndex)
-			first := sim.serving()[0]
-			first.setFaults(grade.NodesUnreachable)
-			sim.runUntil("the other host serves alone", 3*time.Second, sim.servedWithout(first))
-		}
+		sim := startGradedGroup(t, 2, v)
+		first := sim.serving()[0]
+		first.setFaults(grade.NodesUnreachable)
+		sim.runUntil("the other host serves alone", 3*time.Second, sim.servedWithout(first))
 	})
 }
 

@@ -121,7 +121,7 @@ func (m *machine) step(now time.Time) time.Time {
 		m.readLinks()
 	}
 	for _, vip := range m.vipStates {
-		vip.priorityLowered = m.lowersPriority(vip, now)
+		vip.priorityLowered = m.lowersPriority(vip)
 	}
 	m.endStartupWaitIfDue(now)
 	for _, vip := range m.vipStates {

@@ -26,7 +26,6 @@ type member struct {
 
 	canOwnSince            map[uint32]time.Time // by VIP ID: when the member became able to own the VIP
 	claimingSince          map[uint32]time.Time // by VIP ID: when the member began trying to take the VIP
-	lacksRingSupport       bool                 // its version of headgate cannot take part in the ring; kept when the member dies
 	drainsConnectionsSince map[uint32]time.Time // by VIP ID: when it began draining old connections; kept when the member dies
 	ownsSince              map[uint32]time.Time // by VIP ID: when it became an owner with a ring; kept when the member dies
 	holdUntil              time.Time            // until then, it stays in the rings although it has fallen silent or crashed
@@ -58,7 +57,6 @@ func (peer *member) storeMessage(now time.Time, msg *message, encoded []byte) (*
 	peer.grade = msg.assessment()
 	peer.lastEncodedMessage = encoded
 	peer.decodeError = ""
-	peer.lacksRingSupport = !msg.SupportsRing
 	peer.markAlive(now)
 	if msg.AllowsTakeover {
 		peer.deafSince.keepRunning(now)

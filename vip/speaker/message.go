@@ -76,35 +76,32 @@ type message struct {
 	Draining     bool   // the administrator wants the host to hand its VIPs over
 	Leaving      bool   // the process is shutting down
 	LongLifetime bool   // the host's addresses expire after Timing.LongLifetime
-	SupportsRing bool   // the host's release can forward the packets of a moved VIP to the host that still has their connection
-	RingEnabled  bool   // the host takes part in that forwarding, which is called the ring
+	RingEnabled  bool   // the host forwards the packets of a moved VIP to the host that still has their connection
 	MACAddresses []net.HardwareAddr
 	Entries      []entry
 	Requests     []moveRequest
 
-	// HasGrade is false for release 0.3 and older, which send none of the following fields.
-	HasGrade    bool
 	Level       int    // the host's health grade, from 0 (healthy) to 3 (down)
 	GradeCauses uint32 // one bit per cause of that grade; see grade.Assessment.Bits
 	HoldsBack   bool   // the host does not yet want VIPs from an equally healthy host
 	Impeded     bool   // the host cannot fully serve some VIPs, and has marked their entries with the lowest priority
-	// AllowsTakeover lets a healthier host take the VIPs without an offer, because this host hears nobody. Release 0.7 and older never set it.
+	// AllowsTakeover lets a healthier host take the VIPs without an offer, because this host hears nobody.
 	AllowsTakeover bool
 
-	// LoadedConfig summarizes the configuration that the host's proxy has loaded. Release 0.4 and older do not send it.
+	// LoadedConfig summarizes the configuration that the host's proxy has loaded. It is zero while that is unknown.
 	LoadedConfig served.Summary
 }
 
-// reservedVIPID marks an "extension record", which carries fields that later releases have added to the message.
+// reservedVIPID marks an "extension record", which carries the grade or LoadedConfig.
 //
-// Such a record is disguised as a moveRequest, because an older release rejects a message with additional bytes, but ignores a move request
+// Such a record is disguised as a moveRequest, because a host rejects a message with additional bytes, but ignores a move request
 // for an unknown VIP. The record has reservedVIPID as its VIP, and uses Nonce and To as two 32-bit slots for data.
 //
 // A message ends with the list of all records, in this order:
 //
 //  1. The real move requests.
 //  2. Six extension records with LoadedConfig, if it is known. A later release may add more after them.
-//  3. One extension record with the health grade. It must stay last, because release 0.4 reads the last one as the grade.
+//  3. One extension record with the health grade. It must stay last, because that is where every host reads it.
 const reservedVIPID = 0
 
 // These are the bits in the first slot of the grade's record.
@@ -129,9 +126,6 @@ func (r moveRequest) slots() (first, second uint32) { return r.Nonce, r.To }
 func (r moveRequest) value64() uint64 { return uint64(r.Nonce)<<32 | uint64(r.To) }
 
 func (msg *message) records() []moveRequest {
-	if !msg.HasGrade {
-		return msg.Requests
-	}
 	levelAndFlags := uint32(msg.Level)
 	if msg.HoldsBack {
 		levelAndFlags |= gradeHoldsBack
@@ -186,7 +180,6 @@ func (msg *message) addRecord(r moveRequest) {
 		return
 	}
 	levelAndFlags, causes := r.slots()
-	msg.HasGrade = true
 	msg.Level = int(levelAndFlags & gradeLevelMask)
 	msg.GradeCauses = causes
 	msg.HoldsBack = levelAndFlags&gradeHoldsBack != 0
@@ -194,9 +187,9 @@ func (msg *message) addRecord(r moveRequest) {
 	msg.AllowsTakeover = levelAndFlags&gradeAllowsTakeover != 0
 }
 
-// assessment returns the health grade that the host has sent. It does not take Ready into account, and is empty for an older release.
+// assessment returns the health grade that the host has sent. It does not take Ready into account.
 func (msg *message) assessment() grade.Assessment {
-	if msg == nil || !msg.HasGrade {
+	if msg == nil {
 		return grade.Assessment{}
 	}
 	return grade.FromBits(msg.Level, msg.GradeCauses)
@@ -208,7 +201,7 @@ const (
 	flagDraining
 	flagLeaving
 	flagLongLifetime
-	flagSupportsRing
+	flagSupportsRing // always set, because release 1.0 forms no ring with a host that lacks it
 	flagRingEnabled
 )
 
@@ -274,13 +267,12 @@ func (msg *message) encode() []byte {
 }
 
 func (msg *message) flags() byte {
-	var f byte
+	f := byte(flagSupportsRing)
 	for _, bit := range []struct {
 		set  bool
 		flag byte
 	}{
 		{msg.Ready, flagReady}, {msg.Draining, flagDraining}, {msg.Leaving, flagLeaving}, {msg.LongLifetime, flagLongLifetime},
-		{msg.SupportsRing, flagSupportsRing},
 		{msg.RingEnabled, flagRingEnabled},
 	} {
 		if bit.set {
@@ -366,7 +358,6 @@ func decode(encoded []byte) (*message, error) {
 		Draining:     flags&flagDraining != 0,
 		Leaving:      flags&flagLeaving != 0,
 		LongLifetime: flags&flagLongLifetime != 0,
-		SupportsRing: flags&flagSupportsRing != 0,
 		RingEnabled:  flags&flagRingEnabled != 0,
 		BootID:       r.u64(),
 		Sequence:     r.uvarint(math.MaxInt64),

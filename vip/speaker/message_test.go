@@ -17,7 +17,7 @@ func drawMessage(t *rapid.T) *message {
 		BootID: rapid.Uint64().Draw(t, "boot"), Sequence: rapid.Uint64Max(math.MaxInt64).Draw(t, "sequence"),
 		Ready: rapid.Bool().Draw(t, "ready"), Draining: rapid.Bool().Draw(t, "draining"),
 		Leaving: rapid.Bool().Draw(t, "leaving"), LongLifetime: rapid.Bool().Draw(t, "longLifetime"),
-		SupportsRing: rapid.Bool().Draw(t, "supportsRing"), RingEnabled: rapid.Bool().Draw(t, "ringEnabled"),
+		RingEnabled: rapid.Bool().Draw(t, "ringEnabled"),
 	}
 	for range rapid.IntRange(0, maxMACAddresses).Draw(t, "macAddresses") {
 		m.MACAddresses = append(m.MACAddresses, rapid.SliceOfN(rapid.Byte(), 6, 6).Draw(t, "address"))
@@ -36,13 +36,10 @@ func drawMessage(t *rapid.T) *message {
 		vip := rapid.Uint32Min(1).Draw(t, "vip")
 		m.Requests = append(m.Requests, moveRequest{Nonce: rapid.Uint32().Draw(t, "nonce"), VIP: vip, To: rapid.Uint32().Draw(t, "to")})
 	}
-	m.HasGrade = rapid.Bool().Draw(t, "graded") // Older releases send no health grade.
-	if m.HasGrade {
-		m.Level = rapid.IntRange(0, gradeLevelMask).Draw(t, "level")
-		m.GradeCauses = rapid.Uint32().Draw(t, "gradeCauses")
-		m.HoldsBack = rapid.Bool().Draw(t, "holdsBack")
-		m.Impeded = rapid.Bool().Draw(t, "impeded")
-	}
+	m.Level = rapid.IntRange(0, gradeLevelMask).Draw(t, "level")
+	m.GradeCauses = rapid.Uint32().Draw(t, "gradeCauses")
+	m.HoldsBack = rapid.Bool().Draw(t, "holdsBack")
+	m.Impeded = rapid.Bool().Draw(t, "impeded")
 	return m
 }
 
@@ -70,7 +67,7 @@ func TestMessageRoundTrip(t *testing.T) {
 
 // The largest possible message has full lists, and the maximum value in every variable-length number.
 func TestLargestMessageFits(t *testing.T) {
-	m := &message{BootID: math.MaxUint64, Sequence: math.MaxInt64, HasGrade: true}
+	m := &message{BootID: math.MaxUint64, Sequence: math.MaxInt64}
 	m.LoadedConfig.Scope = 1 // LoadedConfig summarizes the host's routes, and is encoded only if it is not zero.
 	for range maxMACAddresses {
 		m.MACAddresses = append(m.MACAddresses, net.HardwareAddr{1, 2, 3, 4, 5, 6})
@@ -141,25 +138,13 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// A host of release 0.4 must still read the right health grade (Level and GradeCauses) from a current message.
-//
-// A message ends with a list of records. The grade takes one record, and the summary of the host's routes (LoadedConfig) takes several.
-// Release 0.4 knows no summary. It reads each of these records as a grade, and keeps the last one. So the grade must come last.
-func TestSummaryPrecedesTheGrade(t *testing.T) {
-	sent := &message{HasGrade: true, Level: 2, GradeCauses: 8}
+func TestSummaryAndGradeRoundTrip(t *testing.T) {
+	sent := &message{Level: 2, GradeCauses: 8}
 	// The values are arbitrary. AsOf and SharesRevision use both halves of their 64 bits.
 	sent.LoadedConfig = served.Summary{
 		Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, SharesRevision: 8<<40 + 9, FailingSources: 1, Flags: 2,
 	}
 	if got, err := decode(sent.encode()); err != nil || !cmp.Equal(sent, got) {
 		t.Errorf("decoded as %+v, %v", got, err)
-	}
-	// Read the records as release 0.4 does, which passes every one of them to addRecord.
-	var readByRelease04 message
-	for _, r := range sent.records() {
-		readByRelease04.addRecord(r)
-	}
-	if diff := cmp.Diff(message{HasGrade: true, Level: 2, GradeCauses: 8}, readByRelease04); diff != "" {
-		t.Error(diff)
 	}
 }

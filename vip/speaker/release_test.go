@@ -17,22 +17,22 @@ func sampleStates() map[string]*message {
 	vip := vipID("192.0.2.10")
 	return map[string]*message{
 		"owner": {
-			BootID: 1 << 40, Sequence: 300, Ready: true, LongLifetime: true, SupportsRing: true, RingEnabled: true, HasGrade: true,
+			BootID: 1 << 40, Sequence: 300, Ready: true, LongLifetime: true, RingEnabled: true,
 			MACAddresses: []net.HardwareAddr{{2, 0, 0, 0, 0, 1}},
 			Entries:      []entry{{ID: vip, Claim: claimActive, CanServe: true, Priority: 150, Term: 4, OfferedTo: hostID("edge2"), Manual: true}},
 		},
 		"degraded": {
-			BootID: 2, Sequence: 1, Ready: true, Draining: true, SupportsRing: true, HasGrade: true, Level: 2, GradeCauses: 0b101, Impeded: true,
+			BootID: 2, Sequence: 1, Ready: true, Draining: true, Level: 2, GradeCauses: 0b101, Impeded: true,
 			AllowsTakeover: true,
 			Entries:        []entry{{ID: vip, Claim: claimProbing, CanServe: true, Priority: 1, Term: 4}},
 			Requests:       []moveRequest{{Nonce: 9, VIP: vip, To: hostID("edge1")}},
 		},
 		"leaving": {
-			BootID: 3, Sequence: 2, Leaving: true, LongLifetime: true, SupportsRing: true, HasGrade: true, HoldsBack: true,
+			BootID: 3, Sequence: 2, Leaving: true, LongLifetime: true, HoldsBack: true,
 			Entries: []entry{{ID: vip, Claim: claimAdopting, Priority: 100}},
 		},
 		"serving": {
-			BootID: 4, Sequence: 5, Ready: true, SupportsRing: true, HasGrade: true, Level: 1, GradeCauses: 0b10,
+			BootID: 4, Sequence: 5, Ready: true, Level: 1, GradeCauses: 0b10,
 			Entries:  []entry{{ID: vip, Claim: claimActive, CanServe: true, Priority: 100, Term: 2}},
 			Requests: []moveRequest{{Nonce: 9, VIP: vip, To: hostID("edge1")}},
 			LoadedConfig: served.Summary{

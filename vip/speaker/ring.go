@@ -46,16 +46,10 @@ func NextInRing(self Holder, others []Holder) (Holder, bool) {
 // covers a pause of 2.5 s and the heartbeats around it. keepalived's defaults take over, and so reset the connections, after 2.6 to 3.6 s.
 const pauseHold = 2900 * time.Millisecond
 
-// ringHolders returns the other hosts in the VIP's ring. It returns nil, rather than an empty list, if no ring is possible because a
-// host runs an older release that always forwards to the previous owner.
+// ringHolders returns the other hosts in the VIP's ring.
 func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	holders := []Holder{}
 	for _, peer := range m.members {
-		// If a peer's heartbeats have stopped, its proxy may still serve connections for up to m.DrainTime.
-		mayHaveConnections := peer.alive || now.Sub(peer.aliveChangedAt) < m.DrainTime
-		if peer.lacksRingSupport && mayHaveConnections {
-			return nil
-		}
 		if holder, inRing := m.holderOf(vip, peer, now); inRing {
 			holders = append(holders, holder)
 		}
@@ -130,9 +124,8 @@ type reportedHolders struct {
 	reportedAt time.Time
 }
 
-// nil (no ring is possible) differs from an empty list.
 func (r *reportedHolders) differFrom(list []Holder) bool {
-	return r.reportedAt.IsZero() || (list == nil) != (r.list == nil) || !slices.Equal(list, r.list)
+	return r.reportedAt.IsZero() || !slices.Equal(list, r.list)
 }
 
 // trackUsability notes since when the proxy has hung or a link has been down. A dead proxy does not count, because the kernel then resets

@@ -89,39 +89,6 @@ func TestStoppedHostIsDrainingEvenIfItsLastMessageIsLost(t *testing.T) {
 	}
 }
 
-// There is no ring (the lists are nil) while one host runs a release without ring support. Once that host is upgraded, it joins the
-// ring with the connections that it was already draining.
-func TestNoRingWhileAHostRunsAnOlderRelease(t *testing.T) {
-	const seed, hostCount = 1, 3
-	sim := newSimulation(t, seed, hostCount, newVIP("192.0.2.10", noPreempt))
-	a, b, c := sim.hosts[0], sim.hosts[1], sim.hosts[2]
-	a.lacksRingSupport = true
-	for _, h := range sim.hosts {
-		h.start()
-	}
-	sim.runUntil("one owner each", time.Second, sim.oneOwnerEach)
-	// Pass the VIP around, so that c owns it in the end, while a and b are draining.
-	for _, h := range []*simHost{b, a, c} {
-		if sim.owner() != h {
-			sim.moveTo(h)
-		}
-		sim.run(200 * time.Millisecond)
-	}
-	name := sim.vips[0].Name
-	noRing := func() bool { return b.ringHolders[name] == nil && c.ringHolders[name] == nil }
-	if !noRing() {
-		sim.fail("got the holders %v and %v, want no ring", b.ringHolders, c.ringHolders)
-	}
-	a.kill()
-	sim.run(100 * time.Millisecond)
-	a.lacksRingSupport = false
-	a.start()
-	sim.runUntil("there is a ring", 2*time.Second, func() bool { return !noRing() })
-	sim.runUntil("the ring includes all hosts", 10*time.Millisecond, func() bool {
-		return sim.seesHolders(c, c, a, b)() && sim.seesHolders(b, c, a)()
-	})
-}
-
 // Packets start at the owner, so a host that may be gone must be the last that they visit.
 func TestAPacketVisitsEveryLiveHostFirst(t *testing.T) {
 	for owner, want := range map[election.Host][]election.Host{"a": {"c", "d", "b"}, "c": {"d", "a", "b"}, "d": {"a", "c", "b"}} {

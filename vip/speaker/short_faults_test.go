@@ -303,22 +303,3 @@ func TestAPlannedMoveWaitsUntilAReturningHostHasTheFlows(t *testing.T) {
 		}
 	}
 }
-
-func TestAPartitionWithAnOlderReleaseEndsWithOneOwner(t *testing.T) {
-	for seed := range uint64(16) {
-		sim := startGroupWithSeed(t, seed, 2, newVIP("192.0.2.10", noPreempt))
-		if seed&1 != 0 {
-			sim.moveTo(sim.hostAfter(sim.owner()))
-			sim.run(time.Second)
-		}
-		owner := sim.owner()
-		standby := sim.hostAfter(owner)
-		owner.decidesByTerm, standby.decidesByTerm = seed&2 != 0, seed&2 == 0
-		if heartbeatsStayBlocked := seed&4 != 0; heartbeatsStayBlocked {
-			owner.heartbeatsTo[standby.index], standby.heartbeatsTo[owner.index] = false, false
-		}
-		standby.cutOffFor(sim.randomDuration(time.Second, 10*time.Second))
-		sim.wantStableAfter(maxSplitOnSameLink, 10*time.Second)
-		sim.wantClientsAt(sim.owner())
-	}
-}

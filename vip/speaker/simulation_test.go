@@ -325,8 +325,6 @@ func randomSimulation(t *testing.T, seed uint64) *simulation {
 	hostCount := 2 + r.IntN(3)
 	sim := newSimulation(t, seed, hostCount, vips...)
 	for _, h := range sim.hosts {
-		h.ungraded = r.IntN(4) == 0
-		h.decidesByTerm = h.ungraded || r.IntN(4) == 0
 		sim.after(sim.randomDuration(0, 500*time.Millisecond), h.start)
 	}
 	return sim

@@ -198,7 +198,7 @@ type Config struct {
 	OnDrainExtended func(vip string, d time.Duration)
 	// OnHoldersChange receives the "holders" of a VIP: the other hosts that may still have open connections to it. For example, after the
 	// VIP has moved from host A to this host, the packets of A's connections arrive here, and must be forwarded to A. With several holders,
-	// each passes the packets that are not its own to the next. The list is nil if a member's release is too old for this forwarding.
+	// each passes the packets that are not its own to the next.
 	//
 	// The function is called from the goroutine of Run when the list changes, before any resulting transition. An owner repeats the call
 	// well within each DrainTime, because a holder may extend its drain. It may be nil.

@@ -21,46 +21,33 @@ func TestRecreatedKubernetesServiceLeavesTheVIPWithTheHealthyOwner(t *testing.T)
 		"reinstalled":    func(e *edgeHost) { e.die(); e.tracker = nil },
 		"without daemon": func(e *edgeHost) { e.daemonStoppedAt = e.site.now },
 	} {
-		for release, isOld := range map[string]bool{"this release": false, "0.5": true} {
-			t.Run(name+" standby of "+release, func(t *testing.T) {
-				inEachSite(t, func(s *site, owner, standby *edgeHost) {
-					runWithOwner := func() {
-						for range 150 {
-							s.run(1)
-							s.expect(owner.serves(), "the owner keeps the VIP")
-						}
-						s.expectAllFit()
+		t.Run(name+" standby", func(t *testing.T) {
+			inEachSite(t, func(s *site, owner, standby *edgeHost) {
+				runWithOwner := func() {
+					for range 150 {
+						s.run(1)
+						s.expect(owner.serves(), "the owner keeps the VIP")
 					}
-					standby.runsRelease05 = isOld
-					fault(standby)
-					s.changeCluster()
+					s.expectAllFit()
+				}
+				fault(standby)
+				s.changeCluster()
+				runWithOwner()
+				s.moves = 0
+				for range 2 {
+					s.recreateKubernetesService()
 					runWithOwner()
-					s.moves = 0
-					for range 2 {
-						s.recreateKubernetesService()
-						runWithOwner()
-					}
-					s.expect(s.moves == 0, "nothing moves")
-					standby.repair()
-					runWithOwner()
-					owner.noAPIServer = true
-					s.changeCluster()
-					s.run(15)
-					s.expect(standby.serves() && !owner.serves(), "the hosts still compare their states")
-				})
+				}
+				s.expect(s.moves == 0, "nothing moves")
+				standby.repair()
+				runWithOwner()
+				owner.noAPIServer = true
+				s.changeCluster()
+				s.run(15)
+				s.expect(standby.serves() && !owner.serves(), "the hosts still compare their states")
 			})
-		}
+		})
 	}
-}
-
-func TestRecreatedKubernetesServiceLeavesTheVIPWithAnOwnerOfRelease05(t *testing.T) {
-	inEachSite(t, func(s *site, owner, _ *edgeHost) {
-		owner.runsRelease05 = true
-		s.recreateKubernetesService()
-		s.run(150)
-		s.expect(s.moves == 0, "nothing moves")
-		s.expectAllFit()
-	})
 }
 
 func TestHostThatWasOffLearnsTheNewUIDFromItsGroup(t *testing.T) {

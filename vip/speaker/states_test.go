@@ -24,8 +24,8 @@ const handoverDeadline = 15 * time.Second
 // lag is the tolerated delay of a change.
 func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 	switch {
-	case e.runsRelease04 || other.runsRelease04:
-		return false // Release 0.4 does not report its state, so the hosts cannot compare themselves.
+	case e.reportsNoState || other.reportsNoState:
+		return false // The hosts cannot compare themselves.
 	case e.misconfigured || other.misconfigured:
 		// A misconfigured host serves another cluster, outdated traffic weights or no routes. So e is worse if only e is misconfigured.
 		return !other.misconfigured
@@ -125,9 +125,9 @@ func afterReboot(do func(e *edgeHost)) func(*edgeHost) {
 	return func(e *edgeHost) {
 		canRevealFault := func(other *edgeHost) bool {
 			isRunningPartner := other != e && !other.poweredOff
-			return isRunningPartner && !other.runsRelease04 && !other.misconfigured
+			return isRunningPartner && !other.reportsNoState && !other.misconfigured
 		}
-		if !e.runsRelease04 && slices.ContainsFunc(e.site.edges, canRevealFault) {
+		if !e.reportsNoState && slices.ContainsFunc(e.site.edges, canRevealFault) {
 			e.die()
 			e.edgeFaults = edgeFaults{}
 			do(e)
@@ -227,7 +227,7 @@ func runRandomStates(t *testing.T, seed uint64) {
 	}
 	s := newSite(t, seed, hostCount, v)
 	randomHost := s.edges[s.rand.IntN(len(s.edges))]
-	randomHost.runsRelease04 = s.rand.IntN(5) == 0
+	randomHost.reportsNoState = s.rand.IntN(5) == 0
 	s.start()
 	for range 2 {
 		s.causeFault()
@@ -378,16 +378,16 @@ func TestDrainOverridesAWrongCluster(t *testing.T) {
 	})
 }
 
-func TestRollingUpgradeMovesNothing(t *testing.T) {
+func TestHostsThatBeginToReportTheirStateMoveNothing(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		s := newSite(t, 1, 3, v)
 		for _, e := range s.edges {
-			e.runsRelease04 = true
+			e.reportsNoState = true
 		}
 		s.start()
 		for _, e := range s.edges {
-			e.runsRelease04 = false
-			e.tracker = nil // Release 0.4 has saved nothing about earlier states.
+			e.reportsNoState = false
+			e.tracker = nil
 			e.startDaemon()
 			s.changeCluster()
 			s.run(150)

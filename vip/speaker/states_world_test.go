@@ -73,8 +73,7 @@ type edgeHost struct {
 	site            *site
 	name            string
 	priority        uint8
-	runsRelease04   bool // release 0.4 does not report which version it serves
-	runsRelease05   bool // release 0.5 takes any new UID for another cluster
+	reportsNoState  bool // its heartbeats have no LoadedConfig, and its daemon exchanges no reports
 	poweredOff      bool
 	daemonStoppedAt time.Time // zero while the daemon runs
 
@@ -120,7 +119,7 @@ func (s *site) addTrace(words ...any) { s.trace = append(s.trace, fmt.Sprintln(s
 func (s *site) fail(format string, args ...any) {
 	s.t.Helper()
 	for _, e := range s.edges {
-		s.addTrace(e.name, "0.4:", e.runsRelease04, "version", e.version, e.gradeUpdate.Assessment.Bits(), e.gradeUpdate.LoadedConfig)
+		s.addTrace(e.name, "silent:", e.reportsNoState, "version", e.version, e.gradeUpdate.Assessment.Bits(), e.gradeUpdate.LoadedConfig)
 	}
 	s.t.Fatalf("HEADGATE_TEST_SEED=%d, mode %q: %s\n%s", s.seed, s.vip.Mode, fmt.Sprintf(format, args...), strings.Join(s.trace, ""))
 }
@@ -213,9 +212,8 @@ func (e *edgeHost) updateHealth(electionID int) bool {
 	}
 	m.loadedConfig = e.gradeUpdate.LoadedConfig
 	vip := m.vipStates[0]
-	// Hosts with an older release ignore grades, and would hand the VIP even to an unhealthy host. So an unhealthy host publishes the lowest
-	// priority instead of its own. It must publish whenever it starts or stops doing that.
-	if lowered := m.lowersPriority(vip, e.site.now); lowered != vip.priorityLowered {
+	// A host must publish whenever it starts or stops sending the lowest priority.
+	if lowered := m.lowersPriority(vip); lowered != vip.priorityLowered {
 		vip.priorityLowered = lowered
 		return true
 	}
@@ -257,9 +255,6 @@ func (e *edgeHost) publish(electionID int, now time.Time) {
 			m.members[host] = newMember(host, now)
 		}
 		received := *e.published[electionID]
-		if other.runsRelease04 {
-			received.LoadedConfig = served.Summary{} // release 0.4 does not know this field
-		}
 		before, _ := m.members[host].storeMessage(now, &received, nil)
 		m.handleClaimChanges(now, m.members[host], before)
 	}
@@ -360,19 +355,10 @@ func (e *edgeHost) readCluster() {
 }
 
 func (e *edgeHost) access() string {
-	if e.runsRelease05 || e.noRoutes {
+	if e.noRoutes {
 		return ""
 	}
 	return fmt.Sprint("kubeconfig of another cluster: ", e.otherCluster)
-}
-
-// reportTo leaves out the fields that the receiver's release does not know.
-func (e *edgeHost) reportTo(receiver *edgeHost) served.Report {
-	report := e.tracker.Report()
-	if receiver.runsRelease05 {
-		report.State.ReadUID, report.GroupCluster.Former = "", ""
-	}
-	return report
 }
 
 // serveVersion loads a version of the cluster into the host's proxy. A misconfigured host ends up with a different state.
@@ -388,9 +374,6 @@ func (e *edgeHost) serveVersion(version int) {
 		Scope:  1,
 		Shares: "new", SharesRevision: 2,
 	}
-	if e.runsRelease05 {
-		e.servedState.Scope = 5
-	}
 	e.misconfigured = e.otherCluster || e.oldShares || e.noRoutes
 	switch {
 	case e.otherCluster:
@@ -405,18 +388,18 @@ func (e *edgeHost) serveVersion(version int) {
 
 // exchangeReports swaps tracker reports with the other daemons, if this host's report has changed.
 func (e *edgeHost) exchangeReports() {
-	if !e.hasDaemon() || e.runsRelease04 || e.lastSentReport == e.tracker.Report() {
+	if !e.hasDaemon() || e.reportsNoState || e.lastSentReport == e.tracker.Report() {
 		return
 	}
 	now := e.site.now
 	e.lastSentReport = e.tracker.Report()
 	for _, other := range e.site.edges {
-		if other != e && other.hasDaemon() && !other.runsRelease04 {
-			other.tracker.ReceiveReport(now, e.name, e.tracker.Clock(now), e.reportTo(other))
-			e.tracker.ReceiveReport(now, other.name, other.tracker.Clock(now), other.reportTo(e))
+		if other != e && other.hasDaemon() && !other.reportsNoState {
+			other.tracker.ReceiveReport(now, e.name, e.tracker.Clock(now), e.tracker.Report())
+			e.tracker.ReceiveReport(now, other.name, other.tracker.Clock(now), other.tracker.Report())
 		}
 	}
-	// A new tracker waits for a first report from another host. End that wait, because all others may be off or run release 0.4.
+	// A new tracker waits for a first report from another host. End that wait, because all others may be off or report no state.
 	e.tracker.SkipCheck()
 }
 
@@ -445,7 +428,7 @@ func (e *edgeHost) assessHealth() {
 	add(grade.DiskUnwritable, e.fullDisk)
 	add(grade.NodesUnreachable, e.lostNodes && e.servedState != nil)
 	e.gradeUpdate = GradeUpdate{Assessment: assessment}
-	if !e.runsRelease04 {
+	if !e.reportsNoState {
 		e.gradeUpdate.LoadedConfig = e.tracker.Summary(now)
 	}
 }

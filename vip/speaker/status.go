@@ -113,8 +113,7 @@ type MemberStatus struct {
 	MACAddresses []string `json:"hardware,omitempty"`
 	// ServesBetter is set if the member has an advantage over this host, such as a newer state.
 	ServesBetter bool `json:"servesBetter,omitempty"`
-	// Grade is the health that the member reports, or "down" if it sends no heartbeats. It is omitted for a working member that runs
-	// release 0.3 or older.
+	// Grade is the health that the member reports, or "down" if it sends no heartbeats.
 	Grade grade.Assessment `json:"grade,omitzero"`
 }
 
@@ -167,7 +166,7 @@ func (m *machine) memberStatus(peer *member) MemberStatus {
 }
 
 func (m *machine) memberServesBetter(peer *member) bool {
-	if !peer.alive || !peer.lastMessage.Ready || !peer.lastMessage.HasGrade { // Old releases send no grade.
+	if !peer.alive || !peer.lastMessage.Ready {
 		return false
 	}
 	thisHost := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.loadedConfig}

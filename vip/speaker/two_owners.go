@@ -186,7 +186,7 @@ func (m *machine) handleCheck(vip *vipState, now time.Time, responder net.Hardwa
 // winsWithoutHeartbeats reports whether this host keeps a VIP for which another machine responds. peer is nil if that machine is unknown.
 // It may then be a member whose heartbeats have never arrived, so a host that cannot serve gives way.
 //
-// Releases up to 0.6 decide by rank alone. The earlier owner therefore falls back to the rank if the rival stays.
+// The earlier owner falls back to the rank if the rival stays, so that a conflict ends even if the two hosts disagree about who was first.
 func (m *machine) winsWithoutHeartbeats(vip *vipState, peer *member, now time.Time) bool {
 	canServe := m.proxyHealthFor(vip).Ready
 	if peer == nil {

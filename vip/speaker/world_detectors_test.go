@@ -15,21 +15,9 @@ const (
 	quietAfter        = 2 * heartbeatInterval // the early warning before deadAfter
 )
 
-// Publish removes the fields that a simulated older release lacks.
 func (h *simHost) Publish(state []byte) {
 	if len(state) > MaxMessageBytes {
 		h.sim.fail("%s publishes %d bytes", h.name, len(state))
-	}
-	if h.lacksRingSupport {
-		m, err := decode(state)
-		if err != nil {
-			h.sim.fail("%v", err)
-		}
-		m.SupportsRing, m.RingEnabled = false, false
-		state = m.encode()
-	}
-	if h.ungraded {
-		state = h.sim.withoutGrade(state)
 	}
 	h.publishedState = state
 	h.sendState()
@@ -84,9 +72,6 @@ func (h *simHost) receive(from *simHost, senderBoot uint64, state []byte) {
 		h.acceptedBoot[from.index] = senderBoot
 		h.lastHeard[from.index] = h.sim.now
 		h.alive[from.index] = true
-		if h.ungraded {
-			state = h.sim.withoutGrade(state)
-		}
 		m.handleMemberEvent(h.clock(), MemberEvent{Host: from.name, Kind: MemberHeard, State: state})
 	})
 }

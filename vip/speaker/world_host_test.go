@@ -44,16 +44,13 @@ type simHost struct {
 	drainDeadlines    map[string]time.Time // by VIP name: when connection draining ends; survives a restart
 	ringHolders       map[string][]Holder  // by VIP name: the other hosts that may still have connections, as last reported
 	holdersReportedAt time.Duration
-	lacksRingSupport  bool // simulates a release that cannot forward other hosts' connections
 
-	decidesByTerm bool // simulates release 0.6 and older; see world_releases_test.go
-	isCutOff      bool // no frame reaches the host or leaves it, although it has a carrier
+	isCutOff bool // no frame reaches the host or leaves it, although it has a carrier
 	// flowCopyTime is how long the host needs to copy its flows to a host that it has begun to hear.
 	flowCopyTime time.Duration
 	conflictsWon int
 
-	ungraded bool             // simulates release 0.3, which neither sends nor reads a health grade
-	grade    grade.Assessment // survives a restart, because it comes from the separate daemon
+	grade grade.Assessment // survives a restart, because it comes from the separate daemon
 
 	withheld []netip.Addr // at the next start
 
@@ -130,7 +127,7 @@ func (h *simHost) start() {
 }
 
 func (h *simHost) hasCopiedFlowsTo(other election.Host) bool {
-	return h.decidesByTerm || h.clock().Sub(h.machine.members[other].aliveChangedAt) >= h.flowCopyTime
+	return h.clock().Sub(h.machine.members[other].aliveChangedAt) >= h.flowCopyTime
 }
 
 // deliver passes an event to the process with the given boot number, and runs a step. A paused process gets the event when it resumes.
@@ -150,9 +147,6 @@ func (h *simHost) deliver(boot uint64, do func(m *machine)) {
 
 // step runs the state machine once, and schedules the next step with up to 2 ms of timer jitter.
 func (h *simHost) step() {
-	if h.decidesByTerm {
-		h.applyRulesOfOlderReleases()
-	}
 	next := h.machine.step(h.clock())
 	if h.dying {
 		h.sim.addTrace("%s dies after announcing", h.name)

@@ -115,16 +115,9 @@ func (h *simHost) simulateProbe(p probe) {
 		if !done {
 			done = true
 			h.deliver(boot, func(m *machine) {
-				if h.decidesByTerm {
-					defer h.hideSeniorityAndGrade()()
-				}
 				m.handleProbeResult(h.clock(), probeResult{token: p.token, vip: p.vip, responses: responses})
 			})
 		}
-	}
-	if p.timeout != 0 && h.decidesByTerm { // Older releases announce without this check.
-		h.sim.after(0, func() { finish(nil) })
-		return
 	}
 	for n := range 2 {
 		h.sim.after(time.Duration(n)*probeEvery, func() {

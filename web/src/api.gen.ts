@@ -1371,7 +1371,6 @@ export interface GossipMember {
   name: string;
   address: string;
   meta?: string;
-  legacyProtocol?: boolean;
 }
 
 export interface GossipRetiredKeyID {
@@ -1535,7 +1534,7 @@ export interface OverviewEdgeHost {
   name: string;
   self: boolean;
   state: string;
-  health: string;
+  drained?: boolean;
   reason?: string;
   grade?: GradeAssessment;
   since?: string;

@@ -62,10 +62,10 @@ for (const { kind, questions, percent } of [
 test("upgrade notes and the pages for contributors are searched separately", async () => {
   await page.goto(`${site}index.html`);
   expect(await firstThreeResults("upgrade tests")).toHaveLength(3);
-  expect((await linkTargets("#results a")).join()).not.toMatch(/(design|development|upgrade)\/|CHANGELOG/);
+  expect((await linkTargets("#results a")).join()).not.toMatch(/(design|development)\/|upgrade-notes|CHANGELOG/);
   const first = page.locator("#results a").first();
   await page.getByLabel("Upgrade notes").check();
-  await expect(first).toHaveAttribute("href", /^upgrade\/|CHANGELOG/);
+  await expect(first).toHaveAttribute("href", /^upgrade-notes|CHANGELOG/);
   await page.getByLabel("For contributors").check();
   await expect(first).toHaveAttribute("href", /^(design|development)\//);
   await first.click();

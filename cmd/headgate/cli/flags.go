@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"headgate/config"
 )
@@ -83,15 +81,6 @@ func AddContextFlagForNamedFile(cmd *cobra.Command, name *string) {
 		}
 		return nil
 	}
-}
-
-// AcceptDeprecatedFlagNames makes --peer a hidden alias of --member, and --cluster one of --group. Release 0.2 used those names.
-func AcceptDeprecatedFlagNames(cmd *cobra.Command) {
-	currentNames := map[string]string{"peer": "member", "cluster": "group"}
-	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-		current := cmp.Or(currentNames[name], name)
-		return pflag.NormalizedName(current)
-	})
 }
 
 // LoadConfig merges the configuration file, the environment and the flags. need says whether the configuration must name a source of

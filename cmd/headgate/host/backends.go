@@ -16,7 +16,6 @@ func newBackends() *cobra.Command {
 	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:               "backends [SERVICE_PORT]",
-		Aliases:           []string{"peers"},
 		Short:             "List the Service ports, or show the endpoints of one",
 		ValidArgsFunction: cli.CompleteArgs(upstreamNames),
 		Long: `backends lists the Service ports that get requests from this host. With an argument it shows each
@@ -57,7 +56,7 @@ Exit codes:
 				return cli.UsageError(errors.New(
 					"the name of the Service port is empty: write namespace/service/port, or leave out the argument to list all"))
 			}
-			request := admin.Request{Path: "/peers/" + url.PathEscape(args[0]), LegacyPath: "/v1/peers?upstream=" + url.QueryEscape(args[0])}
+			request := admin.Request{Path: "/peers/" + url.PathEscape(args[0])}
 			return printCall(cmd, output, request, text.Endpoints)
 		},
 	}

@@ -242,7 +242,6 @@ Exit codes:
 		"`VIP=NODE,NODE,...`: balance the API servers on these nodes; write VIP:PORT unless they use port 6443")
 	cmd.Flags().IntSliceVar(&f.controlPlanePorts, "control-plane-port", nil,
 		"further `port` to forward to the control-plane nodes, such as 9345 for RKE2; may be given several times")
-	cli.AcceptDeprecatedFlagNames(cmd)
 	return cmd
 }
 

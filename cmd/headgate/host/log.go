@@ -5,7 +5,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"slices"
 	"strings"
 
 	slogjournal "github.com/systemd/slog-journal"
@@ -52,22 +51,12 @@ func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Lo
 	default:
 		handler = slog.NewTextHandler(w, options)
 	}
-	log := slog.New(legacyKeyHandler{handler})
+	log := slog.New(handler)
 	if queue != nil {
 		queue.OnRecovery = func(dropped int) { log.Warn("log lines were dropped while the log was stalled", "lines", dropped) }
 	}
 	kubewatch.RouteKlog(log)
 	return log, level, nil
-}
-
-// legacyKeyHandler logs the attribute "component" a second time as "room", which was its name in releases 0.1 and 0.2.
-type legacyKeyHandler struct{ slog.Handler }
-
-func (h legacyKeyHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	if i := slices.IndexFunc(attrs, func(a slog.Attr) bool { return a.Key == "component" }); i >= 0 {
-		attrs = append(slices.Clip(attrs), slog.Attr{Key: "room", Value: attrs[i].Value})
-	}
-	return legacyKeyHandler{h.Handler.WithAttrs(attrs)}
 }
 
 func journalKey(key string) string {

@@ -97,7 +97,7 @@ Exit codes:
 
 func (t *top) fetchOverview(ctx context.Context) (current overview.Overview, err error) {
 	path := fmt.Sprint("/overview?routes=", t.maxRoutes)
-	if t.host != "" { // send the parameter only if needed, because an older daemon does not know it
+	if t.host != "" {
 		path += "&host=" + url.QueryEscape(t.host)
 	}
 	err = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: path}, &current)

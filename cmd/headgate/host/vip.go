@@ -12,7 +12,6 @@ import (
 	"headgate/api/vipclient"
 	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
-	"headgate/cmd/headgate/workstation"
 	"headgate/config"
 	"headgate/daemon/vipd"
 	"headgate/internal/health"
@@ -36,12 +35,7 @@ A VIP is configured in headgate.yaml:
     keyFile: /etc/headgate/gossip.key
   vip: {interface: eth0, addresses: [192.0.2.10]}`,
 	}
-	legacyImport := workstation.NewMigrateKeepalived()
-	// Release 0.2 offered `headgate migrate keepalived` as `headgate vip import`. The old name still works.
-	legacyImport.Use = "import FILE"
-	legacyImport.Hidden = true
-	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), legacyImport)
-	cmd.AddCommand(newVIPSaveConfig())
+	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), newVIPSaveConfig())
 	return cli.RunAs(cmd, newVIPStatus())
 }
 

@@ -21,10 +21,6 @@ func GossipStatus(w io.Writer, status gossip.Status) error {
 	}
 	p.AddLine("host", "%s at %s, group %s", status.Host, status.Address, status.Cluster) // Cluster is the name of the group of hosts.
 	for _, m := range status.Members {
-		if m.LegacyProtocol {
-			p.AddLine("member", "%s at %s (release 0.3 or older: messages have no forward secrecy until you upgrade it)", m.Name, m.Address)
-			continue
-		}
 		p.AddLine("member", "%s at %s", m.Name, m.Address)
 	}
 	// The first key encrypts messages. Further keys exist only during a rotation.

@@ -127,7 +127,7 @@ func routeFault(r routes.Route) string {
 	switch {
 	case r.Cause != "":
 		return fmt.Sprintf("%s (%s)", r.Cause, r.Severity.Label())
-	case r.Unavailable != "": // A daemon of release 0.5 names no cause.
+	case r.Unavailable != "":
 		return r.Unavailable
 	case r.Traffic.ErrorShare > 0:
 		return formatPercent(r.Traffic.ErrorShare) + " 5xx"

@@ -1,7 +1,6 @@
 package text
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -43,7 +42,7 @@ func (p *statusPage) write(w io.Writer, s admin.Status) error {
 	for i, line := range s.IgnoredIngresses {
 		p.AddLine(labelIfFirst(i, "ignored"), "%s", line)
 	}
-	if s.Grade.Grade != "" && (p.verbose || s.Grade.Grade.Level() > 0) { // Daemons of older releases report no grade.
+	if s.Grade.Grade != "" && (p.verbose || s.Grade.Grade.Level() > 0) {
 		p.AddLine("grade", "%s", s.Grade)
 	}
 	if p.verbose {
@@ -226,7 +225,7 @@ func (p *statusPage) printProcess(label string, process *admin.Process) {
 	case process.Error != "":
 		p.AddLine(label, "DOES NOT ANSWER")
 	case p.verbose:
-		p.AddLine(label, "%s, PID %d", cmp.Or(process.Version, "an older release"), process.PID)
+		p.AddLine(label, "%s, PID %d", process.Version, process.PID)
 	}
 	if process != nil && len(process.KeptVIPs) > 0 {
 		p.AddLine("standby", "%s", vipclient.DescribeKeptVIPs(process.KeptVIPs))

@@ -170,8 +170,7 @@ func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
 		if h.State == health.Degraded && rating.Level() > bestLevel {
 			reason = "grade " + h.Grade.String()
 		}
-		state := cmp.Or(formatState(h.State), h.Health) // A daemon of release 0.4 or older sends only Health, and no State.
-		state += ifElse(reason != "", ": "+reason, "")
+		state := formatState(h.State) + ifElse(reason != "", ": "+reason, "")
 		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), formatHostRate(o.GroupTraffic, h.Name), admin.OneLine(state))
 	}
 	shown := v.limitRows(len(o.VIPs))

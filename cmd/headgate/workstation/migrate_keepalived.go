@@ -51,7 +51,6 @@ Exit codes:
 		"config-id", "", "read the lines marked with this `id` (@id), like keepalived -i (default: the hostname up to its first dot)")
 	flags.StringArrayVar(&flagValues.members, "member", nil,
 		"`address` of a host in the group, which may be this one; may be given several times (default: the addresses in the file)")
-	cli.AcceptDeprecatedFlagNames(cmd)
 	return cmd
 }
 

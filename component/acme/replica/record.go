@@ -79,7 +79,7 @@ type State struct {
 	FailedCA string    `json:"failedAt,omitempty"`
 	RetryAt  time.Time `json:"retryAt,omitzero"`
 
-	// Add new fields only at the end, so that hosts with different releases converge. For example, release 0.3 drops the fields below. An old
+	// Add new fields only at the end, so that hosts with different releases converge. A release drops the fields that it does not know. An old
 	// and a new host can therefore hold two forms of one state:
 	//
 	//	old host: {"version":3,"writer":"edge1"}

@@ -1,6 +1,7 @@
 package home
 
 import (
+	"bytes"
 	"testing"
 
 	"headgate/group"
@@ -20,7 +21,8 @@ func TestFilesOfReleases(t *testing.T) {
 
 		// Decode both the envelope and its content, and then read the file as the daemon does.
 		file := samples.Decode[checksummed](t, samples.File(t, folder+"home.json"))
-		samples.Decode[storedHome](t, file.Home)
+		// Classless.All described a running host of release 0.1, and so means nothing after an upgrade.
+		samples.Decode[storedHome](t, bytes.Replace(file.Home, []byte(`"All":false,`), nil, 1))
 		stored, err := readStoredHome(folder + "home.json")
 		if err != nil {
 			t.Fatal(err)

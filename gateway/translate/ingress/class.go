@@ -154,11 +154,7 @@ func (r *reader) defaultWasDeleted() bool {
 }
 
 func (r *reader) isRecordedAsServed(key snapshot.Key) bool {
-	// shared.All means that an older headgate release has been running, which does not record its Ingresses. shared.Has then returns true for
-	// every Ingress, as a guess. Without a default class, that guess is too risky, so ignore the shared record in that case.
-	shared := r.lastSnapshot.Classless
-	recordedByAnyHost := shared.Has(key) && !shared.All
-	return r.classless.has(key) || recordedByAnyHost
+	return r.classless.has(key) || r.lastSnapshot.Classless.Has(key)
 }
 
 // classlessSet is the set of Ingresses that headgate serves although they have no class.

@@ -2,8 +2,7 @@
 -- from its own copy, it can skip listing and comparing all keys.
 --
 -- The checksum is a sum of CRC-32 values: one for each pair of name and hash, and one for the hash of each stored content. It is kept in
--- the state dict as "<revision> <sum>". It is unknown if an older release created or updated the dict, or if a worker died during an
--- update.
+-- the state dict as "<revision> <sum>". It is unknown if a worker died during an update.
 local match, tonumber = string.match, tonumber
 
 local _M = {}

@@ -27,17 +27,6 @@ function _M.new(deps, http)
         rate.charge(store, key, { step = usage_us, depth = capacity_us }, deps.now(), host_count)
     end
 
-    local function store_logout(key, namespace, ttl_seconds)
-        if namespace ~= "" then
-            deps.stores:open("logouts", namespace):set(key, true, ttl_seconds)
-            return
-        end
-        -- A host that still runs release 0.3 sends no namespace. All its logouts therefore go into one store, which may fill up.
-        -- As a fallback, also write the key into the dict headgate_logins. A session counts as revoked if its key is in either place.
-        deps.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, ttl_seconds)
-        shared.headgate_logins:set(key, "", ttl_seconds)
-    end
-
     local function put_records()
         -- ?hosts= is the number of hosts that currently share the rate limits.
         local host_count = whole_number(ngx.req.get_uri_args().hosts) or DEFAULT_HOST_COUNT
@@ -64,7 +53,7 @@ function _M.new(deps, http)
                 tickets.store(ticket_dict, ticket_key, ttl_seconds)
             elseif kind == records.LOGIN and logout.is_revocation_key(key) then -- logouts are LOGIN records with a special key
                 local namespace, ttl_seconds = text, number1
-                store_logout(key, namespace, ttl_seconds)
+                deps.stores:open("logouts", namespace):set(key, true, ttl_seconds)
             elseif kind == records.LOGIN then -- another host has refreshed an OIDC session
                 local session, ttl_seconds = text, number1
                 shared.headgate_logins:set(key, session, ttl_seconds)

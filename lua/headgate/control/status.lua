@@ -97,8 +97,7 @@ function _M.new(deps, http)
             nginxVersion = deps.nginx_version, masterPid = deps.master_pid(),
             dict = { capacity = dict:capacity(), free = dict:free_space() },
             pusher = meta:get("pusher") or "", -- the ID of the process that sent the last update
-            -- A capability flag, which release 0.3 lacks. It allows the daemon to send large access control settings once,
-            -- as an object to which routes refer, instead of repeating them in each route.
+            -- Without this flag, a daemon of release 1.0 would copy large access checks into each route.
             storedChecks = true,
             classes = read_classes(),
             workerCrashes = crash_count, lastCrashMs = last_crash_ms,

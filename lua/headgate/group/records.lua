@@ -13,7 +13,7 @@ local _M = {
     START = 0,
     -- Adds usage to a rate limit's leaky bucket. The bucket is measured in time: at 10 requests per second, each request adds 100 ms.
     --   key   the bucket's key
-    --   text  the namespace that owns the bucket. Release 0.3 leaves it empty, and ignores it.
+    --   text  the namespace that owns the bucket.
     --   a     the microseconds to add to the bucket
     --   b     the capacity of the bucket in milliseconds
     RATE = 1,
@@ -26,7 +26,7 @@ local _M = {
     -- These three kinds copy an entry of a shared dict. TICKET_KEY is a TLS session ticket key. LOGIN is a refreshed login or a logout.
     -- BINDING ties a client IP to an endpoint, for session affinity.
     --   key   the entry's key
-    --   text  the entry's value. For a logout, this is the namespace (release 0.3 leaves it empty).
+    --   text  the entry's value. For a logout, this is the namespace.
     --   a     the entry's TTL in seconds
     TICKET_KEY = 3, LOGIN = 4, BINDING = 5,
 }

@@ -56,16 +56,6 @@ function _M.remove(meta, object_key)
     end
 end
 
---- Build the list from the state dict if it is missing, which happens after an upgrade from release 0.4. The master process calls this.
-function _M.ensure(meta, state)
-    local was_missing = meta:safe_add(VERSION_KEY, 0)
-    if was_missing then
-        for _, key in ipairs(state:get_keys(0)) do
-            _M.add(meta, key)
-        end
-    end
-end
-
 --- @treturn number grows whenever the list or a certificate changes
 function _M.version(meta)
     return meta:get(VERSION_KEY) or 0

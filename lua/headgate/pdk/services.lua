@@ -25,8 +25,6 @@ function _M.new_stores(ngx, counters)
     return store.new({
         entries = shared.headgate_store, index = shared.headgate_store_index,
         hash = new_signer(ngx), wall_clock = ngx.now,
-        -- `previous` is the dict of release 0.3, whose entries are taken over after an upgrade.
-        previous = shared.headgate_limits,
         -- Some stores count active requests. A worker that crashes never subtracts its requests, so the counts would stay too high.
         -- The result of lost_workers() changes after each crash, and those stores then start from zero.
         lost_workers = function() return counters:losses() end,

@@ -61,8 +61,7 @@ function _M.resolve(deps, pushed)
     -- In the daemon's JSON, a route with filters is nested under "stepped", and "steps" holds the filters by name.
     local filters = pushed and pushed.stepped and pushed.stepped.steps
     if filters and filters.stored then
-        -- `filters.stored` is no real filter, but a marker for a route that has references. Release 0.3 cannot resolve references. It takes
-        -- the marker for an unknown filter, and so makes the route fail closed.
+        -- `filters.stored` is no real filter, but a marker for a route that has references.
         filters.stored = nil
         for _, conf in pairs(filters) do
             resolve_list(deps, conf.list or NONE)

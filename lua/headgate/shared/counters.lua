@@ -11,7 +11,7 @@
 -- The memory is like a matrix of parts, with a row for each counter and a column for each worker. A column is called a "slot", and each
 -- worker claims one when it starts. The slots are grouped into nine "banks" of 256.
 --
--- There are two memory mappings, because the first one cannot grow or change: workers of older releases use it during an upgrade.
+-- There are two memory mappings, because the first one cannot grow or change: workers of the previous release use it during an upgrade.
 --
 --   base mapping       a header | for each counter, the time of its last find() | bank 0
 --   extension mapping  for each counter, a free-form record | banks 1 to 8
@@ -41,7 +41,7 @@ local RECORD_BYTES = 128
 -- another layout does not find this mapping and misread it.
 local BASE_ADDRESS_KEY, EXTENSION_ADDRESS_KEY = "page/2/256/32768", "extension/1/2048/32768"
 -- The dict key for the number of counters that have been allocated, and the prefix of the entries that map a key to its counter.
--- Older releases read these too, so the strings must not change.
+-- The previous release reads these too, so the strings must not change.
 local ALLOCATED_COUNT_KEY, COUNTER_KEY_PREFIX = "cells", "cell/"
 -- The header of the base mapping is an array of 32-bit fields, self.head, and these are their indexes. EJECTION_EVENTS, CONFIG_VERSION and
 -- LOAD_NUMBER have nothing to do with counters. Other modules keep these values in the header, so that they can read them without a lock.

@@ -7,7 +7,6 @@ local RESET_KEY = "time of overflow" -- a key has 16 bytes
 -- Logouts whose namespace is unknown apply to all namespaces. The underscore rules out a clash with a real namespace.
 local ANY_NAMESPACE = "_any"
 local ALL_SAVED = "logouts are saved"
-local LAST_LOAD = "last load that saves logouts"
 local RETRY_SECONDS = 60
 local KEYS_PER_YIELD = 100
 
@@ -80,12 +79,8 @@ function _M.new(deps)
         return extended
     end
 
-    --- Save what is only in memory, because release 0.5 has put it there or a write has failed.
-    function self.catch_up(load_number)
-        local last_load = index:get(LAST_LOAD) or 0
-        if load_number > last_load and index:safe_set(LAST_LOAD, load_number) and load_number > last_load + 1 then
-            index:delete(ALL_SAVED) -- a load in between may have been a downgrade
-        end
+    --- Save what is only in memory, because a write has failed.
+    function self.catch_up()
         if not index:safe_add(ALL_SAVED, true) then
             return
         end

@@ -25,15 +25,14 @@ local _M = {}
 --   "evict": it replaces another entry of that store.
 --   "refuse": it is not stored, and the filter rejects the request.
 --   "reset": it is not stored, and all other entries of that store are dropped too. reset_at() tells the filter when that happened.
--- has_legacy_entries: release 0.3 kept these entries in another shared dict. After an upgrade, each is moved here on its first use.
 -- counts_requests: the values count requests in progress, so they become obsolete when a worker dies.
 _M.KINDS = {
-    { name = "rates", capacity = 320000, when_full = "evict", has_legacy_entries = true },
+    { name = "rates", capacity = 320000, when_full = "evict" },
     { name = "requests", capacity = 160000, when_full = "refuse", counts_requests = true },
-    { name = "plugins", capacity = 160000, when_full = "evict", has_legacy_entries = true },
+    { name = "plugins", capacity = 160000, when_full = "evict" },
     -- An entry of this kind may fill a page of 4 KiB.
     { name = "texts", capacity = 2000, when_full = "refuse" },
-    { name = "breakers", capacity = 40000, when_full = "evict", has_legacy_entries = true },
+    { name = "breakers", capacity = 40000, when_full = "evict" },
     { name = "passwords", capacity = 40000, when_full = "evict" },
     { name = "logouts", capacity = 80000, when_full = "reset" },
 }
@@ -141,29 +140,14 @@ local function create(store, key, value, seconds)
     return true
 end
 
---- Move an entry from the dict of release 0.3 into this store, so that an upgrade lifts no ban.
-local function migrate_legacy_entry(store, key, short_key)
-    local value = store.legacy_dict:get(key)
-    local seconds = value and store.legacy_dict:ttl(key)
-    if seconds and seconds > 0 then
-        create(store, short_key, value, seconds)
-        store.legacy_dict:delete(key)
-    end
-end
-
 --- The last result is cached, because filters use the same key several times in a row.
---
--- Every access starts here, so this function also migrates the key's entry, if the dict of release 0.3 (store.legacy_dict) still has one.
 local function storage_key(store, key)
-    if #key <= LONGEST_KEY and not store.legacy_dict then
+    if #key <= LONGEST_KEY then
         return key
     end
     if key ~= store.last_key then
         store.last_key = key
-        store.last_short_key = #key <= LONGEST_KEY and key or store.registry.hash(key)
-        if store.legacy_dict then
-            migrate_legacy_entry(store, key, store.last_short_key)
-        end
+        store.last_short_key = store.registry.hash(key)
     end
     return store.last_short_key
 end
@@ -237,14 +221,12 @@ local Registry = {}
 --- @tparam table deps
 --   entries           the shared dict with the values
 --   index             the shared dict that records which namespace owns each entry
---   previous          the shared dict of release 0.3, or nil
 --   hash              function(text) returns a short keyed hash
 --   wall_clock        function() returns Unix seconds
 --   lost_workers      function() returns a number that changes when a worker dies
 --   overflow_counter  function(kind, namespace) returns a function that counts an evicted or refused entry
 --   kinds             replaces KINDS in tests
 function _M.new(deps)
-    local previous_has_entries = deps.previous and deps.previous:get_keys(1)[1]
     local self = setmetatable({
         entries = deps.entries,
         index = deps.index,
@@ -252,8 +234,6 @@ function _M.new(deps)
         wall_clock = deps.wall_clock,
         lost_workers = deps.lost_workers,
         overflow_counter = deps.overflow_counter,
-        -- Ignore the dict of release 0.3 if it is empty, which saves a lookup for each key.
-        legacy_dict = previous_has_entries and deps.previous,
         kinds = {},
         extensions = {},
         stores_by_name = setmetatable({}, { __mode = "v" }),
@@ -279,7 +259,6 @@ local function new_store(registry, kind, namespace, name)
         kind = kind,
         namespace = namespace,
         can_evict = kind.when_full == "evict",
-        legacy_dict = kind.has_legacy_entries and registry.legacy_dict or false,
         resets_key = resets_key,
         reset_time_key = "reset at " .. name,
         count_overflow = registry.overflow_counter(kind.name, namespace),

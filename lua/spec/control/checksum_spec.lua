@@ -45,8 +45,8 @@ describe("the checksum", function()
         assert.not_equal(FIRST_CHECKSUM, sum)
     end)
 
-    it("stays unknown once an older release has pushed", function()
-        meta:safe_set("revision", 2) -- an older release changes the revision without updating the checksum
+    it("stays unknown once the revision has changed without it", function()
+        meta:safe_set("revision", 2)
         assert.is_nil(checksum.read(dict, meta))
         assert.is_nil(push(record("R", "", "3")))
     end)

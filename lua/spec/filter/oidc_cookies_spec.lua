@@ -40,7 +40,7 @@ describe("a long session value", function()
         end
     end)
 
-    it("stays in one cookie, as in release 0.3, up to 4,000 bytes", function()
+    it("stays in one cookie up to 4,000 bytes", function()
         local value = ("a"):rep(4000)
         local r, set_cookies = fake_request(nil)
         cookies.set(kinds[1], r, value, 60)

@@ -105,12 +105,4 @@ describe("the preloading of certificates", function()
         assert.equal(200, #warmed)
         assert.near(200 * PARSE_SECONDS, clock, 1e-9)
     end)
-
-    it("builds its list once from the existing certificates after an upgrade from release 0.4", function()
-        keys["shop/a"] = "old"
-        preload_list.ensure(meta, { get_keys = function() return { "host/a", "cert/shop/a" } end })
-        preload_list.ensure(meta, { get_keys = error }) -- a second scan would raise an error
-        preloader.tick()
-        assert.same({ "old" }, warmed)
-    end)
 end)

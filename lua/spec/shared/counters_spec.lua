@@ -109,8 +109,8 @@ describe("shared counters", function()
         assert.equal(5, first:sum(counter))
     end)
 
-    it("keep the layout that workers of release 0.3 use", function()
-        -- During an upgrade, old and new workers share the memory. Release 0.3 knows only the first 256 slots, and expects a header, then
+    it("keep the layout that workers of the previous release use", function()
+        -- During an upgrade, old and new workers share the memory. The first mapping has 256 slots. It holds a header, then
         -- one word for each counter, and then the 256 parts of each counter. The test plays an old worker by accessing the memory directly.
         local HEADER_WORDS, COUNTER_COUNT, OLD_SLOT_COUNT = 16, 32768, 256
         local ffi = require "ffi"
@@ -126,7 +126,7 @@ describe("shared counters", function()
         for slot = 1, 299 do
             lossless_dict:safe_set("slot/" .. slot, slot + 1)
         end
-        parts[255] = 4 -- A worker of release 0.3 writes into the last slot that it knows.
+        parts[255] = 4 -- the last slot of the first mapping
         start_worker(301):set(counter, 10)
         assert.equal(OLD_SLOT_COUNT, memory[USED_SLOTS_INDEX]) -- With a higher number, an old worker would read the next counter's parts.
         assert.equal(3 + 4 + 10, counters:sum(counter))

@@ -43,7 +43,7 @@ describe("state on disk", function()
             end
             function nginx.refuses(id, began, namespace)
                 local conf = { logouts = saved.extend(stores:open("logouts", namespace or "shop")) }
-                return logout.new({ dict = support.dict(now) }).is_logged_out(conf, { id = id, began = began or time })
+                return logout.new({}).is_logged_out(conf, { id = id, began = began or time })
             end
             return nginx
         end
@@ -70,30 +70,15 @@ describe("state on disk", function()
             end)
         end
 
-        it("are taken over from the memory of release 0.5", function()
-            local old = new_nginx()
-            old.memory:set("oidc ended 1", true, DAY)
-            old.catch_up(1)
-            assert.is_true(new_nginx().refuses(1))
-        end)
-
-        it("are taken over again after a downgrade", function()
-            local old = new_nginx()
-            old.catch_up(1)
-            old.memory:set("oidc ended 1", true, DAY)
-            old.catch_up(3)
-            assert.is_true(new_nginx().refuses(1))
-        end)
-
         it("are saved later if the folder cannot be written", function()
             local old = new_nginx()
-            old.catch_up(1)
+            old.catch_up()
             io.open(folder, "w"):close()
             old.log_out(1)
             assert.same({ true, false }, { old.refuses(1), old.refuses(2) })
             os.remove(folder)
             time = time + 61
-            old.catch_up(1)
+            old.catch_up()
             assert.is_true(new_nginx().refuses(1))
         end)
 

@@ -143,24 +143,10 @@ describe("the store", function()
         assert.same({}, options.entries:get_keys())
     end)
 
-    it("keeps a logout of release 0.3 after its dict has evicted it", function()
-        -- Release 0.3 kept logouts in a shared dict of their own, under the key "oidc ended <session ID>".
-        local dict = support.dict(now)
-        local logout = logouts.new({ dict = dict })
-        local conf = { logouts = stores:open("logouts", "shop") }
-        local session = { id = "ann", began = time }
-        dict:safe_set("oidc ended ann", true, 60)
-        logouts.import_old_logouts(dict, stores)
-        dict:delete("oidc ended ann")
-        assert.is_true(logout.is_logged_out(conf, session))
-        time = time + 61
-        assert.is_false(logout.is_logged_out(conf, session))
-    end)
-
     it("ends all older sessions of a namespace rather than forget a logout", function()
         -- If a namespace's logouts exceed its share, all of them are dropped. To fail closed, every session that began earlier then counts
         -- as logged out.
-        local logout = logouts.new({ dict = support.dict(now) })
+        local logout = logouts.new({})
         local conf = { logouts = stores:open("logouts", "shop") }
         local session = { id = "ann", began = time - 5 }
         flood("logouts", "shop", NAMESPACE_SHARE)
@@ -171,15 +157,5 @@ describe("the store", function()
         time = time + 1
         flood("logouts", "shop", NAMESPACE_SHARE / 2)
         assert.is_false(logout.is_logged_out(conf, { id = "bob", began = time }))
-    end)
-
-    it("migrates the entries of release 0.3 with their TTLs", function()
-        local key = "plugin ban of policy shop/protect:banned 192.0.2.1"
-        options.previous = support.dict(now) -- the shared dict of release 0.3
-        options.previous:safe_set(key, 3, 100)
-        local store = support.new(options):open("plugins", "shop")
-        assert.equal(4, store:incr(key, 1, 0, 3600)) -- continues the old count of 3, and keeps the old TTL of 100 seconds
-        time = time + 101
-        assert.is_nil(store:get(key))
     end)
 end)

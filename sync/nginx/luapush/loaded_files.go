@@ -15,7 +15,6 @@ type LoadedFiles struct {
 	Authorities map[string]bool `json:"authorities,omitempty"`
 }
 
-// LoadedFiles fails if the proxy runs the Lua code of release 0.4 or older.
 func (c *Client) LoadedFiles(ctx context.Context) (LoadedFiles, error) {
 	var files LoadedFiles
 	response, err := c.call(ctx, controlRequest{method: http.MethodGet, path: "/v1/files"})

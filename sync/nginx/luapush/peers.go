@@ -117,7 +117,7 @@ func (c *Client) Overview(ctx context.Context) (Overview, error) {
 	return o, err
 }
 
-// Ejecting is a cheap form of Overview, with only some upstreams that have an ejected endpoint. A proxy of release 0.5 lists all.
+// Ejecting is a cheap form of Overview, with only some upstreams that have an ejected endpoint.
 func (c *Client) Ejecting(ctx context.Context) (Overview, error) {
 	var o Overview
 	err := c.getPeers(ctx, "/v1/peers?ejecting=1", &o)

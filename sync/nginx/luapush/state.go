@@ -37,10 +37,7 @@ type State struct {
 	Loaded  Loaded   `json:"loaded"`
 	// Pusher identifies the process that committed the last push, or is empty.
 	Pusher string `json:"pusher"`
-	// StoredChecks is true if the Lua code accepts large access control settings as separate pushed objects, to which routes refer by name.
-	// The Lua code of release 0.3 does not, so the daemon must then include those settings in each route.
-	StoredChecks bool `json:"storedChecks"`
-	// Classes has the Ingress class of each address that serves only one. It is nil if the Lua code is of release 0.7 or older.
+	// Classes has the Ingress class of each address that serves only one.
 	Classes map[netip.Addr]string `json:"classes,omitzero"`
 	// WorkerCrashes counts the workers that nginx has had to replace. LastCrashMs is the time since the last one.
 	WorkerCrashes uint64 `json:"workerCrashes,omitempty"`

@@ -59,11 +59,7 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key, timeout tim
 	object, err := s.client.CoordinationV1().Leases(lease.Namespace).Get(ctx, lease.Name, metav1.GetOptions{})
 	switch {
 	case err == nil:
-		classless := snapshot.FromLease(object, time.Now())
-		s.storeLeaseRecords(classless, object.Annotations[snapshot.FreedAddressesAnnotation])
-		// An older release writes no list of Ingresses. FromLease then sets All, which stands for all Ingresses without a class.
-		heldByOlderRelease := classless.All
-		return !heldByOlderRelease
+		s.storeLeaseRecords(snapshot.FromLease(object), object.Annotations[snapshot.FreedAddressesAnnotation])
 	case apierrors.IsNotFound(err):
 		s.storeLeaseRecords(nil, "") // Without a Lease, both records are empty.
 	case apierrors.IsForbidden(err): // The status writer already reports the missing permission.

@@ -21,7 +21,6 @@ import (
 // the Lease cannot be read.
 func TestTheLeaseIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		servesAll := &snapshot.Classless{All: true}
 		servesOnlyWeb := &snapshot.Classless{Served: []snapshot.Key{{Namespace: "shop", Name: "web"}}}
 		var mu sync.Mutex                                                 // guards the fake response and the request count
 		status, body, requests := http.StatusInternalServerError, "{}", 0 // the very first read fails
@@ -53,7 +52,7 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 		}()
 		<-firstRead
 		renewed := `"spec": {"renewTime": "` + time.Now().UTC().Format("2006-01-02T15:04:05.000000Z07:00") + `"}`
-		// The Lease is normally polled every leasePeriod (30 s). If the API server has failed, or an older release holds the Lease, the next poll
+		// The Lease is normally polled every leasePeriod (30 s). If the API server has failed, the next poll
 		// comes after leaseRetry (1 s). So the wait of each step depends on the response of the step before it. For example, the first step
 		// waits only leaseRetry, because the very first read has failed.
 		for _, step := range []struct {
@@ -63,9 +62,9 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 			after  time.Duration // the longest time until the next poll
 			want   *snapshot.Classless
 		}{
-			{name: "an older release holds the Lease", after: leaseRetry, status: 200, body: `{` + renewed + `}`, want: servesAll},
+			{name: "the Lease has no list", after: leaseRetry, status: 200, body: `{` + renewed + `}`, want: &snapshot.Classless{}},
 			{
-				name: "a host has recorded an Ingress", after: leaseRetry, status: 200,
+				name: "a host has recorded an Ingress", after: leasePeriod, status: 200,
 				body: `{"metadata": {"annotations": {"headgate.io/served-without-class": "shop/web"}}, ` + renewed + `}`, want: servesOnlyWeb,
 			},
 			{name: "the permission is revoked", after: leasePeriod, status: 403, body: `{}`, want: servesOnlyWeb},

@@ -60,7 +60,7 @@ func newFolder(path string, good map[string]string) *folder {
 
 // Read adds the plugins of a folder to a snapshot, as the daemon would. It does not test them in the proxy, and writes nothing.
 func Read(ctx context.Context, path, stateDir string, base *snapshot.Snapshot) *snapshot.Snapshot {
-	if path == "" { // a daemon of an older release reports no plugin folder
+	if path == "" {
 		return base
 	}
 	// The error is ignored, because the user may lack the permission to read the file.

@@ -45,11 +45,10 @@ type Stream struct {
 	// Peers is still filled in that case, because a relay of an older release, which ignores Clusters, may read this Table during an upgrade.
 	// Peers then has only the endpoints of the clusters that get new traffic.
 	Clusters []Cluster `json:"clusters,omitempty"`
-	// Lingering lists former peers, such as terminating pods, that keep their UDP sessions. Older releases know it by its JSON name.
+	// Lingering lists former peers, such as terminating pods, that keep their UDP sessions. Stored files have its JSON name.
 	Lingering []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 
 	// Backends is set for a route with weighted backends, and then replaces SendProxy, Affinity and Peers.
-	// A relay of an older release ignores it, finds no peers, and rejects connections (fail closed).
 	Backends []Backend `json:"backends,omitempty"`
 	// ServerNames lists all TLS server names (SNI) of a TLSRoute. Key.ServerName is the first of them. An Ingress with TLS passthrough has
 	// only Key.ServerName.

@@ -103,8 +103,7 @@ type statsHeader struct {
 	Window      counts  `json:"window"`  // the host's counts in the newest windowSteps steps
 	StepCount   int     `json:"steps"`
 	// Labels identifies the busiest routes and the routes with the most errors.
-	Labels []string `json:"labels"`
-	// Failures is missing in the responses of release 0.4 and older.
+	Labels   []string          `json:"labels"`
 	Failures []failure.Summary `json:"failures,omitempty"`
 }
 

@@ -39,7 +39,7 @@ func (m *Meter) Run(ctx context.Context, c Config) error {
 		report, err := c.FetchReport(ctx)
 		var failures []failureGroup
 		if len(report) > 0 && c.FetchFailures != nil { // without requests there are no failures, so an idle host saves the call
-			lines, _ := c.FetchFailures(ctx) // The error is ignored, because a proxy that still runs release 0.4 has no such report.
+			lines, _ := c.FetchFailures(ctx) // After an error, the failures are counted without their reasons.
 			failures = decodeFailures(lines)
 		}
 		now := time.Now()

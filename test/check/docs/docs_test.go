@@ -213,7 +213,7 @@ func TestMistakesInCommandsAreFound(t *testing.T) {
 	product.DependOnSources(t)
 	validator := &commandValidator{t: t, help: map[string]string{}}
 	for words, valid := range map[string]bool{
-		"status": true, "vip status --watch": true, "vip move 192.0.2.10 edge2": true, "peers shop/web -o json": true,
+		"status": true, "vip status --watch": true, "vip move 192.0.2.10 edge2": true, "certs -o json": true,
 		"explain -X POST http://x/": true,
 
 		"stat": false, "vip jump": false, "status --colour": false, "drain -x": false, "gossip rotate": false,

@@ -167,11 +167,6 @@ func hostCauses() []cause {
 		{health.RoutesMissing, statusFails, worseThanPartner(served.MissingRoutes)},
 		{health.BehindPartner, statusFails, worseThanPartner(served.MissedChanges)},
 		{health.FilesMissing, statusFails, func(h *host) { h.Group.MissingFiles = []string{"plugin tenant.lua"} }},
-		// Older releases report faults as plain text without a code. Such a fault gets the code Unknown.
-		{health.Unknown, statusFails, func(h *host) {
-			h.VIPProcess = &admin.Process{Version: h.Version, Faults: []string{"from an older daemon"}}
-		}},
-		{health.Unknown, noFailure, func(h *host) { h.vip.Degraded = []string{"from an older VIP process"} }},
 	}
 }
 
@@ -210,7 +205,7 @@ func vipCauses() []cause {
 			h.vip.BGP = []bgpconfig.Session{{Peer: "tor", Fault: bgpconfig.Lost, Message: "closed"}}
 		}},
 		{health.ForwardingFailed, statusAndDoctorFail, func(h *host) {
-			h.vip.Services = &vipclient.Services{Unserved: []string{"no table"}}
+			h.vip.Services = &vipclient.Services{Conditions: health.List{health.New(health.ForwardingFailed, "no table")}}
 		}},
 		{health.ForwardingBlocked, statusAndDoctorFail, func(h *host) {
 			h.vip.Services = &vipclient.Services{Conditions: health.List{health.New(health.ForwardingBlocked, "rp_filter")}}
@@ -218,7 +213,9 @@ func vipCauses() []cause {
 		{health.ForwardingFirewalled, statusAndDoctorFail, func(h *host) {
 			h.vip.Services = &vipclient.Services{Conditions: health.List{health.New(health.ForwardingFirewalled, "ufw drops")}}
 		}},
-		{health.ForwardingIncomplete, noFailure, func(h *host) { h.vip.Services = &vipclient.Services{Problems: []string{"not copied"}} }},
+		{health.ForwardingIncomplete, noFailure, func(h *host) {
+			h.vip.Services = &vipclient.Services{Conditions: health.List{health.New(health.ForwardingIncomplete, "not copied")}}
+		}},
 		{health.ControlPlaneNodeDown, noFailure, func(h *host) {
 			h.vip.ControlPlane = []vipclient.ControlPlaneEndpoint{{Down: true, Detail: "connection refused"}}
 		}},

@@ -86,12 +86,12 @@ func TestLeaseOfReleasesIsRead(t *testing.T) {
 	samples.ForEachReleaseSince(t, "0.5", func(t *testing.T, release samples.Release) {
 		var lease coordinationv1.Lease
 		product.Must(t, json.Unmarshal(release.HostFile(t, "objects/lease.json"), &lease))
-		if snapshot.FromLease(&lease, lease.Spec.RenewTime.Time).All {
-			t.Error("the empty list of Ingresses without a class was taken for a missing one")
+		if got := snapshot.FromLease(&lease).Served; len(got) > 0 {
+			t.Errorf("the empty list of Ingresses without a class became %v", got)
 		}
 		lease.Annotations[snapshot.ClasslessAnnotation] = string(release.HostFile(t, "objects/served-without-class"))
 		want := []snapshot.Key{{Namespace: "default", Name: "classless"}, {Namespace: "shop", Name: "web"}}
-		if got := snapshot.FromLease(&lease, lease.Spec.RenewTime.Time).Served; !slices.Equal(got, want) {
+		if got := snapshot.FromLease(&lease).Served; !slices.Equal(got, want) {
 			t.Errorf("the Ingresses without a class are %v, want %v", got, want)
 		}
 		text := lease.Annotations[snapshot.FreedAddressesAnnotation]

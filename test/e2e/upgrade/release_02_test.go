@@ -83,7 +83,7 @@ func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 	h.start(t)
 	h.awaitOutput(t, `belongs to Ingress default/a-older`, "status")
 	h.awaitOutput(t, `default/settings changes maxBodySize`, "status")
-	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain")
+	h.awaitOutput(t, `default/plain/80: p2c`, "backends", "default/plain")
 	h.awaitOutput(t, `default/kernel +192\.0\.2\.24 `, "services")
 	h.awaitOutput(t, `serves +9 host(name)?s, 14 routes`, "status")
 	h.checkServesSample02(t)

@@ -61,7 +61,7 @@ func TestStoredLastGoodVersionsAndAgesAreUsed(t *testing.T) {
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(firstRelease+"/manifests")))
 	h.start(t)
 	h.awaitOutput(t, `belongs to Ingress default/a-older`, "status")
-	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain")
+	h.awaitOutput(t, `default/plain/80: p2c`, "backends", "default/plain")
 	h.checkServesCommonRoutes(t)
 }
 

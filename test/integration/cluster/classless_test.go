@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"testing"
 
-	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/gateway/snapshot"
@@ -28,15 +27,6 @@ func hostsAgreeOnIngressesWithoutAClass(t *testing.T, cluster *apiserver.Cluster
 		}
 	}
 	expectNewHostReads(nil)
-
-	// A Lease without the annotation comes from an older release, which served all such Ingresses.
-	oldLease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "edge-status"}}
-	now := metav1.NowMicro()
-	oldLease.Spec.RenewTime = &now
-	if _, err := cluster.Client.CoordinationV1().Leases("headgate-system").Create(t.Context(), oldLease, metav1.CreateOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	expectNewHostReads(&snapshot.Classless{All: true})
 
 	leader := startEdgeHostWithConfig(t, watchConfig, "host-1", nil)
 	web := []snapshot.Key{{Namespace: "shop", Name: "web"}}

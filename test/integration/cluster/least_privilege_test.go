@@ -109,9 +109,9 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 		product.Must(t, f.Client.RbacV1().ClusterRoleBindings().Delete(t.Context(), name, metav1.DeleteOptions{}))
 	}
 
-	// Switch to the mode "granted". bootstrap must warn that hosts of release 0.4 or older do not work in that mode.
+	// Switch to the mode "granted". bootstrap must warn about the Secrets without a grant.
 	grantedModeFlags := "--secrets granted --set defaultCertificate=" + certs + "/default"
-	runBootstrap(t, f.KubeconfigPath, grantedModeFlags, 0, "removed ClusterRoleBinding headgate-secrets", "release 0.4 or older")
+	runBootstrap(t, f.KubeconfigPath, grantedModeFlags, 0, "removed ClusterRoleBinding headgate-secrets", "count as missing")
 	awaitSecrets(grantedSecrets)
 	// Health().Forbidden lists only the denied watches of required kinds. A namespace without a grant is normal in this mode, so it must
 	// appear in the snapshot's SecretGrants instead.

@@ -48,12 +48,6 @@ var alertScenarios = map[string][]alertCase{
 			`headgate_vip_active{instance="a",vip="ecmp"} 1; headgate_vip_active{instance="b",vip="ecmp"} 1; ` +
 				`headgate_vip_ecmp{instance="a",vip="ecmp"} 1`,
 		},
-		// Hosts of release 0.3 do not report a certificate's lifetime. For an ACME certificate, the alert then fires one day before the
-		// expiry. This certificate has 300,000 seconds left, which is about 3.5 days.
-		{
-			"",
-			`headgate_build_certificate_expiry_timestamp_seconds{certificate="@acme/a.test"} 300000; headgate_acme_certificates{state="pending"} 1`,
-		},
 		// A certificate's alert fires in the last sixth of its lifetime, and at most 30 days before it expires. The two numbers are the
 		// lifetime and the remaining time, in hours.
 		{"", certificateWith("@acme/renewed-daily.test", 24, 8)},
@@ -100,7 +94,6 @@ var alertScenarios = map[string][]alertCase{
 		{"PodsNotReached", `headgate_reach_nodes{way="none"} 1`},
 		{"OutOfAddresses", `headgate_service_pool_addresses{state="free"} 0`},
 		{"ObjectsWithProblems", `headgate_build_problems{reason="BackendNotFound"} 1`},
-		{"CertificateExpiresSoon", `headgate_build_certificate_expiry_timestamp_seconds 86400`},
 		{"CertificateExpiresSoon", certificateWith("@acme/renewed-daily.test", 24, 3)},
 		{"CertificateExpiresSoon", certificateWith("@acme/usual.test", 90*24, 12*24)},
 		{"TLSDependencyExpiresSoon", `headgate_build_tls_dependency_warning_timestamp_seconds{kind="client-ca",object="Secret shop/clients"} 60`},

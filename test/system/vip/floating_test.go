@@ -135,7 +135,7 @@ func testFloatingIP(t *testing.T, proxy *viplab.Proxy) {
 	product.Must(t, <-drained)
 	lab.awaitClientsServed(t)
 
-	t.Log("A member without a hook, such as one of release 0.3, is not waited for")
+	t.Log("A member without a hook is not waited for")
 	b.StopVIP(t)
 	b.Settings = []string{"proxyTimeout: 10s"}
 	b.StartVIP(t)

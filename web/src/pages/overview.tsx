@@ -142,7 +142,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
   const { host, hosts, vips, counts, groupTraffic: group } = overview;
   const traffic = group ?? overview.traffic;
   const all = group ? "All on this host" : "All";
-  const drained = hosts?.[0]?.health === "drained";
+  const drained = hosts?.[0]?.drained;
   return (
     <>
       <Heading title={away ? "The last good state" : verdict(overview)}>

@@ -10,7 +10,6 @@ local core = require "headgate.init.parts.core"
 local filter_counters = require "headgate.telemetry.filter_counters"
 local lru_cache = require "headgate.listener.lru_cache"
 local preload = require "headgate.listener.preload"
-local preload_list = require "headgate.listener.preload_list"
 local private_key = require "headgate.ffi.private_key"
 local reason_list = require "headgate.telemetry.reason_list"
 
@@ -81,9 +80,6 @@ local preloader = preload.new({
     end,
 })
 
--- Shared memory survives a reload, so it may have been filled by an older release, which kept no list of the certificates to preload. If
--- the list is missing from core.meta, build it from the pushed objects in core.dict.
-preload_list.ensure(core.meta, core.dict)
 -- On a reload, parse the certificates in the master process, while the old workers keep serving. Do not do that at the first start, because
 -- clients would have to wait.
 if config.load > 1 then

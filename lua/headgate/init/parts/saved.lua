@@ -21,10 +21,7 @@ local logouts = saved_logouts.new({
 })
 core.stores:extend("logouts", logouts.extend)
 
-local bindings = saved_bindings.new({
-    files = binding_files, dict = shared.headgate_clients, meta = core.meta,
-    md5 = ngx.md5_bin, crc32 = ngx.crc32_short, wall_clock = ngx.now, yield = core.yield,
-})
+local bindings = saved_bindings.new({ files = binding_files, md5 = ngx.md5_bin, crc32 = ngx.crc32_short, wall_clock = ngx.now })
 
 local sweeps = {}
 for i, files in ipairs({ core.quota_files, logout_files, binding_files }) do
@@ -33,10 +30,7 @@ end
 
 return {
     bindings = bindings,
-    catch_up = function()
-        logouts.catch_up(config.load)
-        bindings.catch_up()
-    end,
+    catch_up = logouts.catch_up,
     remove_expired = function()
         for _, sweep in ipairs(sweeps) do
             sweep()

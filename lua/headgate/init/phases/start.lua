@@ -11,7 +11,6 @@ local heap = require "headgate.init.heap"
 local layout = require "headgate.ffi.layout"
 local load_number = require "headgate.init.load_number"
 local log_output = require "headgate.init.log_output"
-local logout = require "headgate.filter.authenticate.oidc.logout"
 local malloc = require "headgate.ffi.malloc"
 local orphaned_series = require "headgate.telemetry.orphaned_series"
 local overload = require "headgate.init.parts.overload"
@@ -78,12 +77,6 @@ local function clean_shared_memory()
     local is_worker_alive = siblings.new(io.open)
     counters:reap(worker_report.pid, is_worker_alive)
     core.stores:sweep()
-    -- An upgrade from release 0.3 leaves that release's OpenID Connect logouts in the dict headgate_logins. Copy them to their own store,
-    -- once: safe_add succeeds only for the first caller.
-    local is_first_time = ngx.shared.headgate_store_index:safe_add("logouts are inherited", true)
-    if is_first_time then
-        logout.import_old_logouts(ngx.shared.headgate_logins, core.stores)
-    end
     if saved.catch_up then
         saved.catch_up()
     end

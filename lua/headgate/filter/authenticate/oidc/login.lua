@@ -78,7 +78,7 @@ local function scopes_of(conf, provider, attempt)
     if attempt.fallback and conf.fallbackScopes then
         scopes = conf.fallbackScopes[attempt.fallback] or scopes
     end
-    -- conf.scopes can be missing: during an upgrade, a daemon of release 0.3 pushes scopes only if the policy lists them.
+    -- In a state that release 0.3 has stored, conf.scopes is missing unless the policy lists them.
     if not scopes then
         scopes = "openid email profile"
         if provider.offline then -- the provider supports this scope, which asks for a refresh token

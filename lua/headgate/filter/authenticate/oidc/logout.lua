@@ -17,21 +17,6 @@ function _M.is_revocation_key(key)
     return key:sub(1, #KEY_PREFIX) == KEY_PREFIX
 end
 
---- A placeholder namespace for the logouts of release 0.3, which recorded no namespace. Each entry of the revocation list must count
--- against the storage quota of some Kubernetes namespace. A lookup ignores the namespace, so every policy still finds these entries.
-_M.UNKNOWN_NAMESPACE = "release-0.3"
-
---- After an upgrade, copy the logouts of release 0.3 to the revocation list. Release 0.3 kept them in the shared dict `dict`, together with
--- other login data. If many logins fill that dict, it evicts old entries, and a session that was logged out would be valid again.
-function _M.import_old_logouts(dict, stores)
-    for _, key in ipairs(dict:get_keys(0)) do
-        local ttl = _M.is_revocation_key(key) and dict:ttl(key)
-        if ttl and ttl > 0 then
-            stores:open("logouts", _M.UNKNOWN_NAMESPACE):add(key, true, ttl)
-        end
-    end
-end
-
 --- A cross-site request, an image or a prefetch must not end a session.
 local function is_user_initiated(r)
     local site = r.get("http_sec_fetch_site")
@@ -77,8 +62,7 @@ function _M.new(deps)
     --- Deleting the cookie is not enough for a logout, because a response that was still in flight can set it again.
     function self.is_logged_out(conf, session)
         local key = KEY_PREFIX .. session.id
-        -- Also look in the dict, because workers of release 0.3 may still be running after an upgrade, and they write their logouts there.
-        if conf.logouts:get(key) or deps.dict:get(key) then
+        if conf.logouts:get(key) then
             return true
         end
         -- If the revocation list runs out of room, its entries are dropped, and reset_at() returns the time of that. Any session that began
@@ -92,7 +76,6 @@ function _M.new(deps)
         if session then
             local key = KEY_PREFIX .. session.id
             conf.logouts:set(key, true, conf.lifetime)
-            deps.dict:set(key, true, conf.lifetime) -- where release 0.3 looks after a downgrade
             if deps.group then
                 -- The entry needs no value of its own, so the value carries the namespace whose quota it counts against.
                 deps.group:copy(MESSAGE_TYPE, key, conf.logouts.namespace, conf.lifetime)
