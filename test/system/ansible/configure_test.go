@@ -123,7 +123,7 @@ func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
 	node.requireSuccess(node.runPlaybook("configure.yml", "--limit", "edge1"))
 	node.assertConfigValid("edge1")
 	written := product.Read(t, filepath.Join(node.dir, "edge1", "headgate.yaml"))
-	for _, part := range []string{"standalone: true", "address: 192.0.2.9", "9345", "peers:"} {
+	for _, part := range []string{"standalone: true", "address: 192.0.2.9", "9345", "members:"} {
 		if !strings.Contains(written, part) {
 			t.Errorf("no %q in:\n%s", part, written)
 		}

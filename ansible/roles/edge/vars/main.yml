@@ -39,14 +39,13 @@ edge_sources: "{{ ['kubeconfig', 'clusters', 'manifests'] | select('in', edge_co
 edge_settings_standalone: "{{ {'standalone': true} if edge_control_plane and not edge_sources else {} }}"
 edge_settings_pools: "{{ {'loadBalancer': {'pools': edge_pools}, 'vip': {'priority': edge_priority | int}} if edge_pools else {} }}"
 edge_pooled: "{{ (edge_config.loadBalancer.pools | default(edge_pools) or edge_config.loadBalancer.metallbNamespace | default('')) | length > 0 }}"
-# Release 0.2 only knows gossip.peers, the former name of gossip.members. The two must not differ, so edge_config decides.
-edge_members_key: "{{ 'members' if edge_config.gossip.members is defined else 'peers' }}"
+# gossip.peers is the former name of gossip.members. The two must not differ, so an inventory that sets it keeps that name.
+edge_members_key: "{{ 'peers' if edge_config.gossip.peers is defined else 'members' }}"
 edge_settings_gossip: >-
   {{ {'gossip': {edge_members_key: edge_peers or edge_addresses}} if (edge_vips or edge_pooled or edge_control_plane) and edge_gossip_key else {} }}
 edge_metrics_tokens: "{{ [{'name': 'edge-metrics', 'role': 'metrics', 'sha256': edge_metrics_token | trim | hash('sha256')}] if edge_metrics_token else [] }}"
 edge_tokens: "{{ edge_dashboard_tokens + edge_metrics_tokens }}"
 edge_settings_tokens: "{{ {'dashboard': {'tokens': edge_tokens}} if edge_tokens else {} }}"
-# Release 0.2 refuses these keys, so they are written only when they are asked for.
 edge_settings_remote: "{{ {'metrics': {'remote': {'listen': edge_metrics_listen, 'allow': edge_metrics_allow}}} if edge_metrics_listen else {} }}"
 edge_settings_names: "{{ {'metrics': {'ingressNginx': true}} if edge_metrics_ingress_nginx | bool else {} }}"
 edge_settings_bgp: "{{ {'bgp': edge_bgp} if edge_bgp else {} }}"
