@@ -153,7 +153,7 @@ vulncheck: ## look for known vulnerabilities that our code calls
 .PHONY: test-matrix test-boot test-kernel test-arm64 test-kubernetes test-conformance test-traefik test-cache-suite test-random-long test-chaos-long
 .PHONY: test-kubeadm test-nodes test-protection-long fuzz
 
-test-matrix: need-root testcluster ## run the other variants: Debian's kernels, arm64, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.6, macOS
+test-matrix: need-root testcluster ## run the other variants: Debian's kernels, arm64, all firewalls, the newest Ansible, more of the rpm, Debian 13, macOS
 	@scripts/install-deps.sh full
 	@$(MAKE) build build-macos
 	@$(MAKE) test-kernel
@@ -164,21 +164,16 @@ test-matrix: need-root testcluster ## run the other variants: Debian's kernels, 
 	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/acme -run TestThreeHosts -names 500
 	$(GO_ENV) go test -count=1 ./test/system/rehash -run TestConnectionsSurvive/one -hosts 16
 	$(GO_ENV) go test -v -count=1 -timeout 30m ./test/system/ansible -skip Linter -newest
-	@$(MAKE) test-boot FROM=0.6 TESTS='TestUpgrade|Certificates|BGP'
-	@$(MAKE) test-boot FROM=0.5 TESTS='TestUpgrade|Certificates|BGP'
-	@$(MAKE) test-boot FROM=0.4 TESTS='TestUpgrade|Certificates|BGP'
-	@$(MAKE) test-boot FROM=0.3 TESTS='TestUpgrade|Certificates|BGP'
-	@$(MAKE) test-boot FROM=0.2 TESTS='TestUpgrade|RPM|OpenResty|Certificates|BGP'
+	@$(MAKE) test-boot TESTS='RPM|OpenResty|Certificates|BGP'
 	@$(MAKE) test-boot DEBIAN=13
-	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
 	@$(MAKE) test-kubernetes
 	@$(MAKE) test-traefik
 	@$(MAKE) test-proxy SUITE=unstable
 
-test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root; DEBIAN=13; FROM=0.1, the release to upgrade from; TESTS=REGEX)
+test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root; DEBIAN=13; TESTS=REGEX)
 	@scripts/install-deps.sh full
 	@$(MAKE) testcluster
-	$(GO_ENV) go test -v -count=1 -timeout 40m -parallel 4 ./test/system/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
+	$(GO_ENV) go test -v -count=1 -timeout 40m -parallel 4 ./test/system/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN))
 
 test-kernel: ## run the tests of the kernel side in qemu, under Debian's own kernel (KERNEL=6.12 for another; PACKAGES=REGEX, TESTS=REGEX)
 	@scripts/install-deps.sh kernel

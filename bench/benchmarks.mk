@@ -11,7 +11,7 @@ REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 res
 
 bench-programs: ## build everything that bench-report runs
 	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster testflannel bin/headgate-0.7
+	@$(MAKE) build testcluster testflannel bin/headgate-1.0
 	$(GO_ENV) go build -ldflags '-s -w' -o build/bench-programs/ $(addprefix ./,$(wildcard $(addprefix bench/,$(REPORT_PROGRAMS))))
 	@for program in build/bench-programs/*; do cp -f "$$program" "bin/bench-$${program##*/}"; done
 
@@ -36,14 +36,14 @@ bench-tail-latency: ## measure p99.9 during scrapes and endpoint changes, beside
 	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
 	@bin/bench-cpu -scenario tail-latency
 
-bench-scrape: ## measure the CPU time of a Prometheus scrape, beside release 0.7 (root; QUICK=1: short)
+bench-scrape: ## measure the CPU time of a Prometheus scrape, beside release 1.0 (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
-	@$(MAKE) build bin/headgate-0.7
+	@$(MAKE) build bin/headgate-1.0
 	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
 	@bin/bench-cpu -scenario scrape
 
-bin/headgate-0.7:
-	@scripts/build-release.sh 6cf5b843907178fb8a4bbed604c9ea4360f86d0e 0.7.0 $@
+bin/headgate-1.0:
+	@scripts/build-release.sh c31fe1ec6de43dc099e856e4a18e31044b26f290 1.0.0 $@
 
 bench-memory: ## measure the memory for 200 routes, beside HAProxy and Traefik with keepalived (root; QUICK=1: short)
 	@scripts/install-deps.sh bench

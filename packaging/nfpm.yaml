@@ -110,6 +110,7 @@ overrides:
       - polkit
       - util-linux
     scripts:
+      preinstall: packaging/deb/preinst
       postinstall: packaging/rpm/post
       preremove: packaging/rpm/preun
       postremove: packaging/rpm/postun

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the headgate binary of an earlier commit from this repository's history, so that a benchmark can compare with it.
-# It does nothing if the output file exists. Example: scripts/build-release.sh 6cf5b8439 0.7.0 bin/headgate-0.7
+# Builds the headgate binary of an earlier commit from this repository's history, so that a test or a benchmark can compare with it.
+# It does nothing if the output file exists. Example: scripts/build-release.sh c31fe1ec6 1.0.0 bin/headgate-1.0
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -19,7 +19,6 @@ trap 'rm -rf "$source_dir"' EXIT
 git archive "$commit" | tar -C "$source_dir" -xf -
 # Go would otherwise download the toolchain that the release names, and compile everything again with it.
 sed -i "s/^toolchain .*/$(grep '^toolchain ' go.mod)/" "$source_dir/go.mod"
-# Older commits keep the version in the package main. The linker ignores the variable that does not exist.
-set_version="-X main.version=$version -X headgate/cmd/headgate/cli.version=$version"
+set_version="-X headgate/cmd/headgate/cli.version=$version"
 # Today's compiler flags let Go find all dependencies in its build cache.
 scripts/go-env.sh go build -C "$source_dir" -ldflags "-s -w $set_version" -o "$root/$output" ./cmd/headgate

@@ -17,8 +17,8 @@ import (
 
 const scrapedHosts = 3000
 
-// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape in this build ("ours") and in release 0.7
-// ("theirs"), and checks that both report the same series. opts.release is the binary of 0.7.
+// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape in this build ("ours") and in release 1.0
+// ("theirs"), and checks that both report the same series. opts.release is the binary of 1.0.
 func scrapeCost(ctx context.Context, opts options, results *scenarioResults) error {
 	results.budgets = map[string]float64{"cpu_previous": 1, "ingress_nginx_cpu_previous": 1}
 	results.notes = []string{

@@ -1,6 +1,10 @@
 package main
 
-import "slices"
+import (
+	"slices"
+
+	"headgate/test/kit/samples"
+)
 
 // fullPieces returns all tests that CI leaves out. Split a piece when it takes much longer than ten minutes on two cores.
 func fullPieces(packages testPackages) []piece {
@@ -73,6 +77,7 @@ func loadPiece() piece {
 
 func vipPiece() piece {
 	return piece{name: "vip", stages: []stage{
+		buildStage("bin/headgate-" + string(samples.Previous)),
 		labStage("routers and the kernel", 2,
 			slices.Concat(testJobs("test/system/bgp test/system/dsr test/system/rehash test/system/absence"),
 				raced(testJobs(kernelUnitTests)...))...),

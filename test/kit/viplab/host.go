@@ -30,6 +30,8 @@ type Host struct {
 	KeyFile    string
 	Binary     string   // of the VIP process; defaults to that of the lab
 	Settings   []string // extra keys for the section vip, such as "priority: 150"
+	// Passive lists only the host itself in gossip.members, so that it is in the group only if another host joins it.
+	Passive bool
 	// Upgradable must be set before nginx starts if the test calls UpgradeProxy. nginx refuses a binary upgrade while its parent process
 	// is alive, so the lab then starts it from a short-lived shell. Such an nginx is killed only when the test ends.
 	Upgradable bool

@@ -224,7 +224,7 @@ func (h *Host) configYAML() []byte {
 func (h *Host) gossipYAML() string {
 	var peers []string
 	for _, other := range h.lab.Hosts {
-		if other != h {
+		if (other == h) == h.Passive {
 			peers = append(peers, fmt.Sprintf("%q", netip.AddrPortFrom(h.lab.hostAddress(other.Number), gossipPort)))
 		}
 	}

@@ -1,11 +1,9 @@
 package absence
 
 import (
-	"fmt"
 	"io"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -50,17 +48,20 @@ func TestAShortCutOfTheOwnerOfABusyService(t *testing.T) {
 	l.awaitCopies(flows, l.Hosts)
 }
 
-// HEADGATE_TEST_EARLIER_BINARY gives the second host another release, as during an upgrade.
 func TestCopiesTravelInBothDirections(t *testing.T) {
 	netns.Require(t)
 	product.DependOnSources(t, "vip")
 	proxy := viplab.GenerateProxy(t, headgateBinary)
-	for _, bgp := range []bool{false, true} {
-		t.Run(fmt.Sprint("BGP ", bgp), func(t *testing.T) {
+	for name, c := range map[string]struct{ bgp, mixed bool }{
+		"ARP": {}, "BGP": {bgp: true}, "ARP beside the previous release": {mixed: true}, "BGP beside the previous release": {true, true},
+	} {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newLab(t, proxy, scenario{bgp: bgp, hosts: 2})
+			l := newLab(t, proxy, scenario{bgp: c.bgp, hosts: 2})
 			defer l.explainFailure()
-			l.Hosts[1].Binary = os.Getenv("HEADGATE_TEST_EARLIER_BINARY")
+			if c.mixed {
+				l.Hosts[1].Binary = previousRelease(t)
+			}
 			l.restartWith(func(*viplab.Host) {})
 			var open []*viplab.Flow
 			for i, h := range []*viplab.Host{l.Hosts[1], l.Hosts[0]} {
@@ -75,7 +76,7 @@ func TestCopiesTravelInBothDirections(t *testing.T) {
 				l.serve(oldPod)
 				l.awaitCopies(open, l.Hosts) // These need a snapshot.
 				l.awaitGroup(l.Hosts)
-				if !bgp && i == 0 {
+				if !c.bgp && i == 0 {
 					l.Hosts[0].SendCommand(t, "drain", vipclient.Order{})
 					l.await("the second host has the address", func() bool { return l.Hosts[0].Owner() == h.Name })
 				}

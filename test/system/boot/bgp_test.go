@@ -49,9 +49,6 @@ const bgpSettings = `bgp:
 // and are upgraded to the working tree. Clients connect through a router throughout.
 func TestBGP(t *testing.T) {
 	skipUnlessVariants(t, "the tests of test/system/bgp")
-	if *release == "0.1" || (*release == "0.2" && !kernelAtLeast(t, 6, 5)) {
-		t.Skip("the test needs TCP Services: release 0.1 has none, and 0.2 has none on Linux before 6.5")
-	}
 	if runInOwnProcess(t) {
 		return
 	}
@@ -68,7 +65,7 @@ func TestBGP(t *testing.T) {
 		{"restarts", p.testUnitRestarts},
 		{"upgrades", func(t *testing.T) {
 			for _, h := range p.hosts {
-				p.upgradeUnderLoad(t, h, installNewVersionCommand()+" --reinstall && headgate status --wait")
+				p.installUnderLoad(t, h, withoutDrain, newVersion)
 			}
 		}},
 		{"open connections are rehashed", p.testConnectionsSurviveRehash},
@@ -143,10 +140,14 @@ func (h *host) awaitOutput(t *testing.T, script, want string) {
 	})
 }
 
-// upgradeAndEnableBGP upgrades a host, and then follows the steps in docs/operations/bgp.md.
 func (h *host) upgradeAndEnableBGP(t *testing.T) {
-	h.mustRun(t, "export DEBIAN_FRONTEND=noninteractive; "+installNewVersionCommand()+" </dev/null 2>&1")
+	h.mustRun(t, "export DEBIAN_FRONTEND=noninteractive; "+installCommand(newVersion)+" </dev/null 2>&1")
 	h.assertRunsVersion(t, newVersion)
+	h.enableBGP(t)
+}
+
+// enableBGP follows the steps in docs/operations/bgp.md.
+func (h *host) enableBGP(t *testing.T) {
 	h.mustRun(t, "cd /etc/headgate && echo sesame >bgp.password && chgrp headgate bgp.password && chmod 0640 bgp.password")
 	h.write(t, configFile, h.read(t, configFile)+bgpSettings)
 	h.mustRun(t, "systemctl restart headgate-vip headgate")

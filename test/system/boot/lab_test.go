@@ -24,18 +24,16 @@ import (
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
-	"headgate/test/kit/samples"
 	"headgate/test/system/ansible/newest"
 )
 
 var (
 	debian   = flag.String("debian", "12", "the release of Debian that the hosts run: 12 or 13")
-	release  = flag.String("from", string(samples.Previous), "the release of headgate that is upgraded: 0.1 to 1.0")
 	variants = flag.Bool("variants", false, "also run the tests that repeat another one with the rpm or with OpenResty")
 )
 
-// oldVersion is the package version of the earlier release that -from selects. newVersion is the version of the working tree.
-var oldVersion, newVersion string
+// newVersion is the package version of the working tree.
+var newVersion string
 
 // labDirEnv is set only in a child process of runInOwnProcess.
 const labDirEnv = "HEADGATE_TEST_BOOT"
@@ -45,9 +43,9 @@ var baseLab lab
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	oldVersion, newVersion = releases[*release].version, os.Getenv("PACKAGE_VERSION")
-	if oldVersion == "" || debianCodenames[*debian] == "" {
-		fmt.Fprintf(os.Stderr, "-debian %s -from %s: write 12 or 13, and a release from 0.1 to 1.0\n", *debian, *release)
+	newVersion = os.Getenv("PACKAGE_VERSION")
+	if debianCodenames[*debian] == "" {
+		fmt.Fprintf(os.Stderr, "-debian %s: write 12 or 13\n", *debian)
 		os.Exit(2)
 	}
 	if os.Getenv(labDirEnv) != "" {
@@ -106,7 +104,7 @@ func runInOwnProcess(t *testing.T, wrapper ...string) bool {
 		t.Fatal(err)
 	}
 	command := slices.Concat(wrapper, []string{
-		self, "-test.v", "-test.run=^" + t.Name() + "$", "-debian=" + *debian, "-from=" + *release, fmt.Sprint("-variants=", *variants),
+		self, "-test.v", "-test.run=^" + t.Name() + "$", "-debian=" + *debian, fmt.Sprint("-variants=", *variants),
 		"-kubernetes=" + *kubernetesRelease,
 	})
 	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)

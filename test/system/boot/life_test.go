@@ -304,32 +304,24 @@ func (h *hostLifecycle) testDaemonPrivileges(t *testing.T) {
 	}
 }
 
-// testDowngradeAndUpgrade installs an earlier release and then the current version, under load.
+// testDowngradeAndUpgrade installs the previous release and then the current version, under load.
 // The edited configuration must stay unchanged, and neither nginx nor headgate-stream may restart.
 func (h *hostLifecycle) testDowngradeAndUpgrade(t *testing.T) {
 	assertConfigUnchanged := h.recordConfigState(t)
 	defer assertConfigUnchanged()
-	for _, step := range []struct{ version, options string }{
-		// The old package ships headgate.yaml as a conffile, so dpkg must be told to keep the edited one.
-		{oldVersion, "--allow-downgrades -o Dpkg::Options::=--force-confold"},
-		{newVersion, ""},
-	} {
+	for _, version := range []string{oldVersion, newVersion} {
 		// Give nginx's temporary folders the wrong owner, as `nginx -t` does when root runs it.
 		// The large upload below checks that nginx can write to them again after the installation.
 		h.mustRun(t, breakTempFolderOwner)
-		// On a host without VIPs, release 0.1 leaves headgate-vip stopped. Start each installation from that state.
-		h.mustRun(t, "systemctl stop headgate-vip")
-		assertNoLossDuring(t, h.address, "install of "+step.version, func() {
+		assertNoLossDuring(t, h.address, "install of "+version, func() {
 			proxyPID, streamPID := h.mainPID(t, "headgate-proxy"), h.mainPID(t, "headgate-stream")
-			h.apt(t, "install "+step.options+" headgate="+step.version)
-			h.awaitVersion(t, step.version)
+			h.apt(t, "install --allow-downgrades headgate="+version)
+			h.awaitVersion(t, version)
 			h.awaitPassthrough(t)
 			if h.mainPID(t, "headgate-proxy") != proxyPID || h.mainPID(t, "headgate-stream") != streamPID {
 				t.Error("nginx or the stream process was restarted")
 			}
 		})
-		// Remove the copy that dpkg leaves when it keeps the edited file instead of the old package's conffile.
-		h.mustRun(t, "rm -f "+configFile+".dpkg-dist")
 		assertLargeUploadWorks(t, h.address)
 	}
 }

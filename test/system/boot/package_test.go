@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/samples"
 )
 
 // TestThePackageIsReproducible builds the deb and the rpm a second time, in another folder and with another umask and time zone.
@@ -30,15 +32,11 @@ func TestVersionIsHigherThanAllReleases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for tag, build := range releases {
-		// Up to 0.6, a build from git had the version RELEASE+COMMIT_COUNT.gHASH, such as "0.3.0+1319.g97204fd18995".
-		// Even a build with a much higher commit count must sort below the current release.
-		withHighCommitCount := tag + ".0+9999.gffffffffffff"
-		for _, earlier := range []string{build.version, tag, withHighCommitCount} {
-			for _, version := range []string{newVersion, strings.TrimSpace(string(versionWithoutGit))} {
-				if err := shell(t.Context(), "", `dpkg --compare-versions "$1" gt "$2"`, version, earlier); err != nil {
-					t.Errorf("%s is not above %s: %v", version, earlier, err)
-				}
+	// Up to 0.6, a build from git had the count of its commits after the "+". Later ones have their commit's time there.
+	for _, earlier := range []string{"0.6.0+9999.gffffffffffff", release07.version, string(samples.Previous), oldVersion} {
+		for _, version := range []string{newVersion, strings.TrimSpace(string(versionWithoutGit))} {
+			if err := shell(t.Context(), "", `dpkg --compare-versions "$1" gt "$2"`, version, earlier); err != nil {
+				t.Errorf("%s is not above %s: %v", version, earlier, err)
 			}
 		}
 	}

@@ -158,9 +158,6 @@ func (r *rpmHost) changeVersion(t *testing.T, command, version string) {
 			t.Errorf("nginx was restarted: PID %s, before %s", now, proxyPID)
 		}
 	})
-	if version == oldVersion {
-		r.mustRun(t, "rm -f "+configFile+".rpmnew") // the old package contains headgate.yaml, so rpm leaves this copy
-	}
 	r.mustRun(t, "systemctl is-enabled headgate")
 	r.assertNoFailedUnits(t)
 }

@@ -125,9 +125,8 @@ func (p *pair) addPool(t *testing.T) {
 			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: tlsServer.Certificate().Raw}),
 			pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	}
-	// Wait until each host has the Gateway's route and listens on its TLS port. Neither simpler check would do:
-	//   - Requests reach only the host that holds the addresses, and the other host may finish its reload many seconds later.
-	//   - The hosts may run release 0.2, which lacks `headgate status --wait`.
+	// Wait until each host has the Gateway's route and listens on its TLS port. Requests would not do, because they reach only
+	// the host that holds the addresses, and the other host may finish its reload many seconds later.
 	for _, h := range p.hosts {
 		h.awaitOutput(t, "headgate explain http://"+gatewayAddress+":81/ && headgate status && ss -Hltn", gatewayAddress+":993")
 	}

@@ -65,7 +65,7 @@ func (p *pair) configure(t *testing.T, version string) {
 		h.apt(t, "install headgate="+version)
 		h.write(t, "/etc/headgate/manifests/shop.yaml", shopManifests)
 		if i == 0 {
-			h.mustRun(t, fmt.Sprintf("headgate init --manifests /etc/headgate/manifests --interface host0 --vip %s --peer %s",
+			h.mustRun(t, fmt.Sprintf("headgate init --manifests /etc/headgate/manifests --interface host0 --vip %s --member %s",
 				sharedAddress, p.hosts[1].address))
 		} else {
 			h.write(t, "/root/string", p.hosts[0].mustRun(t, "headgate join --show 2>/dev/null"))

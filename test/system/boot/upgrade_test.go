@@ -4,62 +4,89 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"headgate/bench/load"
+	"headgate/test/kit/viplab"
 )
 
 const configFile = "/etc/headgate/headgate.yaml"
 
-// TestUpgradeOfAPair upgrades two hosts from an earlier release to the working tree's version, with the procedures in
-// docs/operations/upgrade.md. dpkg runs without a terminal, so any prompt fails the test.
+// These are the two procedures in docs/operations/upgrade.md. %s stands for the command that installs the package.
+const (
+	withoutDrain = "%s && headgate status --wait"
+	// The wait is short, because the test's connections stay open and drain would otherwise keep waiting for them.
+	withDrain = "headgate drain --wait 1s && " + withoutDrain + " && headgate undrain"
+)
+
+// TestUpgradeOfAPair upgrades two hosts with ARP from the previous release to the working tree's version.
+// dpkg runs without a terminal, so any prompt fails the test.
 func TestUpgradeOfAPair(t *testing.T) {
 	if runInOwnProcess(t) {
 		return
 	}
-	l := currentLab()
-	l.indexRepository(t)
-	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge9", 29), newHost(t, l, "edge10", 30)}}
-	startUDPEcho(t)
-	p.configure(t, oldVersion)
-	owner, standby := p.hosts[0], p.hosts[1]
-	install := installNewVersionCommand()
-	// These are the two upgrade procedures. %s stands for the command that installs the package.
-	const (
-		withoutDrain = "%s && headgate status --wait"
-		// The wait is short, because the test's connections stay open and drain would otherwise keep waiting for them.
-		withDrain = "headgate drain --wait 1s && " + withoutDrain + " && headgate undrain"
-	)
-	runStages(t, []stage{
-		{"the release serves", p.testOldReleaseServes},
-		{"the owner, without a drain", func(t *testing.T) { p.upgradeUnderLoad(t, owner, fmt.Sprintf(withoutDrain, install)) }},
-		{"the other host, with a drain", func(t *testing.T) { p.upgradeUnderLoad(t, standby, fmt.Sprintf(withDrain, install)) }},
-		{"the owner again, with a drain", func(t *testing.T) {
-			if !p.hasTCPServices() { // the old release could not serve them, so add them now
-				p.addPool(t)
-			}
-			p.upgradeUnderLoad(t, owner, fmt.Sprintf(withDrain, install+" --reinstall"))
-		}},
+	p := newPairOfThePreviousRelease(t)
+	standby := p.hosts[1]
+	runStages(t, slices.Concat([]stage{{"the release serves", p.testOldReleaseServes}}, p.upgradeStages(), []stage{
 		{"remove and purge", func(t *testing.T) {
 			assertConfigUnchanged := standby.recordConfigState(t)
 			standby.apt(t, "remove headgate")
 			assertConfigUnchanged()
 			standby.purge(t)
 		}},
-	})
+	}))
 }
 
-// Only addPool sets gatewayRoots.
-func (p *pair) hasTCPServices() bool { return p.gatewayRoots != nil }
-
-func installNewVersionCommand() string {
-	return "apt-get -y -qq install /repo/headgate_" + newVersion + "_*.deb"
+func TestUpgradeOfAPairWithBGP(t *testing.T) {
+	if runInOwnProcess(t) {
+		return
+	}
+	p := newPairOfThePreviousRelease(t)
+	router := p.startRouter(t, viplab.BIRD, routerAddress, sharedAddress, balancerAddress, gatewayAddress)
+	runStages(t, append([]stage{
+		{"the release serves", p.testOldReleaseServes},
+		{"the release announces", func(t *testing.T) {
+			for _, h := range p.hosts {
+				h.enableBGP(t)
+			}
+			p.router = router
+			p.awaitSessionsAndRoutes(t)
+			for _, h := range p.hosts {
+				h.awaitVersion(t, oldVersion)
+			}
+		}},
+	}, p.upgradeStages()...))
 }
 
-// testOldReleaseServes starts both hosts on the earlier release, with TCP Services if that release supports them.
+func newPairOfThePreviousRelease(t *testing.T) *pair {
+	l := currentLab()
+	l.indexRepository(t)
+	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge9", 29), newHost(t, l, "edge10", 30)}}
+	startUDPEcho(t)
+	p.configure(t, oldVersion)
+	return p
+}
+
+// upgradeStages lets a host of each release start beside a running host of the other. With ARP, the first host owns the addresses.
+func (p *pair) upgradeStages() []stage {
+	install := func(h *host, procedure, version string) func(*testing.T) {
+		return func(t *testing.T) { p.installUnderLoad(t, h, procedure, version) }
+	}
+	return []stage{
+		{"the first host, without a drain", install(p.hosts[0], withoutDrain, newVersion)},
+		{"the second host, with a drain", install(p.hosts[1], withDrain, newVersion)},
+		{"the first host goes back", install(p.hosts[0], withDrain, oldVersion)},
+		{"the first host again, with a drain", install(p.hosts[0], withDrain, newVersion)},
+	}
+}
+
+func installCommand(version string) string {
+	return "apt-get -y -qq --allow-downgrades --reinstall install /repo/headgate_" + version + "_*.deb"
+}
+
+// testOldReleaseServes starts both hosts on the previous release, with TCP Services.
 // It edits all conffiles (the configuration files that dpkg manages), so that dpkg would prompt if the upgrade changed one.
 func (p *pair) testOldReleaseServes(t *testing.T) {
 	for _, h := range p.hosts {
@@ -68,43 +95,24 @@ func (p *pair) testOldReleaseServes(t *testing.T) {
 		h.write(t, configFile, h.read(t, configFile)+"  misses: 100\n  proxyTimeout: 5s\n")
 		// Append a comment to each conffile. Commands run through systemd, which turns "$$" into "$".
 		h.mustRun(t, `for f in $(dpkg-query -W -f '$${Conffiles}' headgate | cut -d' ' -f2); do echo '# ours' >>$f; done`)
-		h.mustRun(t, "grep -q '^# ours' /etc/logrotate.d/headgate") // a conffile in every release, unlike headgate.yaml
+		h.mustRun(t, "grep -q '^# ours' /etc/logrotate.d/headgate")
 		h.mustRun(t, "systemctl enable --now headgate headgate-vip")
 	}
 	awaitServing(t, sharedAddress, bootTimeout)
 	p.awaitOwner(t, p.hosts[0])
-	if *release == "0.1" || (*release == "0.2" && !kernelAtLeast(t, 6, 5)) {
-		t.Log("only the last upgrade has TCP load: 0.1 has no TCP services, and 0.2 has none on Linux before 6.5")
-		return
-	}
 	p.addPool(t)
 }
 
-func kernelAtLeast(t *testing.T, major, minor int) bool {
-	t.Helper()
-	var name unix.Utsname
-	var gotMajor, gotMinor int
-	if err := unix.Uname(&name); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &gotMajor, &gotMinor); err != nil {
-		t.Fatal(err)
-	}
-	return gotMajor > major || (gotMajor == major && gotMinor >= minor)
-}
-
-// upgradeUnderLoad runs an upgrade script on one host. No request may fail, nginx must not restart, and headgate.yaml must not change.
-func (p *pair) upgradeUnderLoad(t *testing.T, h *host, script string) {
+// installUnderLoad installs a version on one host. No request may fail, nginx must not restart, and headgate.yaml must not change.
+func (p *pair) installUnderLoad(t *testing.T, h *host, procedure, version string) {
 	assertConfigUnchanged := h.recordConfigState(t)
 	defer assertConfigUnchanged()
-	if p.hasTCPServices() {
-		stopAndCheckTCPLoad := p.startTCPLoad(t)
-		defer stopAndCheckTCPLoad()
-	}
+	stopAndCheckTCPLoad := p.startTCPLoad(t)
+	defer stopAndCheckTCPLoad()
 	proxyPID := h.mainPID(t, "headgate-proxy")
 	assertNoLossDuring(t, sharedAddress, "HTTP", func() {
-		h.mustRun(t, "export DEBIAN_FRONTEND=noninteractive; exec </dev/null 2>&1; "+script)
-		h.assertRunsVersion(t, newVersion)
+		h.mustRun(t, "export DEBIAN_FRONTEND=noninteractive; exec </dev/null 2>&1; "+fmt.Sprintf(procedure, installCommand(version)))
+		h.assertRunsVersion(t, version)
 		p.awaitOwner(t, p.hosts[0])
 	})
 	if now := h.mainPID(t, "headgate-proxy"); now != proxyPID {
@@ -158,10 +166,7 @@ func (h *host) assertRunsVersion(t *testing.T, version string) {
 	if got := h.mustRun(t, "headgate version"); !strings.Contains(got, " "+version+" ") {
 		t.Errorf("headgate version on %s says %q, want %s", h.name, got, version)
 	}
-	units := "headgate headgate-vip headgate-stream"
-	if version == releases["0.1"].version {
-		units = "headgate" // 0.1 has no headgate-stream, and runs headgate-vip only if a VIP is configured
-	}
+	const units = "headgate headgate-vip headgate-stream"
 	eventually(t, bootTimeout, units+" of "+h.name+" to run the installed binary", func() bool {
 		_, err := h.run(t.Context(),
 			"sh", "-ec", "for u in "+units+`; do test "/proc/$(systemctl show --value -p MainPID $u)/exe" -ef /usr/bin/headgate; done`)
@@ -169,17 +174,9 @@ func (h *host) assertRunsVersion(t *testing.T, version string) {
 	})
 }
 
-// awaitVersion waits until the host is healthy with that version. An old release may lack `headgate status --wait`, so for an old release
-// it polls `headgate status` instead.
+// awaitVersion waits until the host is healthy with that version.
 func (h *host) awaitVersion(t *testing.T, version string) {
 	t.Helper()
 	h.assertRunsVersion(t, version)
-	if version == newVersion {
-		h.awaitReady(t)
-		return
-	}
-	eventually(t, bootTimeout, "status to be ok", func() bool {
-		_, err := h.run(t.Context(), "headgate", "status")
-		return err == nil
-	})
+	h.awaitReady(t)
 }
