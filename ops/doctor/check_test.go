@@ -460,3 +460,17 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 func procSelfStatus(text string) map[string]string {
 	return map[string]string{"proc/self@": "9", "proc/9/status": text}
 }
+
+func TestMoreThanSixteenMembersGetAWarning(t *testing.T) {
+	for members, wantWarning := range map[int]bool{16: false, 17: true} {
+		r := newTestChecker(t, t.TempDir())
+		for i := range members {
+			r.Config.Gossip.Peers = append(r.Config.Gossip.Peers, fmt.Sprint("192.0.2.", i+1))
+		}
+		r.checkConfiguration(t.Context())
+		hasWarning := slices.ContainsFunc(r.lines, func(l Line) bool { return l.Verdict == Warn && strings.Contains(l.Message, "at most 16") })
+		if hasWarning != wantWarning {
+			t.Errorf("%d members: got %v", members, r.lines)
+		}
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"headgate/internal/account"
 	"headgate/internal/health"
 	"headgate/internal/shell"
+	"headgate/vip/speaker"
 )
 
 // These are the fixes for applying a changed configuration. None of them drops a request.
@@ -31,6 +32,11 @@ func (r *checker) checkConfiguration(ctx context.Context) {
 	r.ok("the configuration is valid (%s)", file)
 	if _, packaged := r.daemonAccount(); packaged {
 		r.checkConfigReadable()
+	}
+	// The list may leave out this host, or name a host twice, so its length alone is no reason to refuse it.
+	if members := len(r.Config.Gossip.Peers); members > speaker.MaxHosts {
+		r.warn("gossip.members has %d entries, but a group supports at most %d hosts", members, speaker.MaxHosts).
+			fix("split the hosts into groups, each with its own gossip.group and its own VIPs")
 	}
 	switch {
 	case r.daemonStatus != nil:
