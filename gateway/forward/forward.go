@@ -35,6 +35,8 @@ func (k Key) Compare(o Key) int {
 // Service describes how the kernel handles one port. It is immutable once the plan is complete.
 type Service struct {
 	Key
+	// Object names what asks for the port in messages, such as "Service shop/db". It may be empty.
+	Object string `json:"object,omitempty"`
 	// Local is set if a process on this host, such as nginx, serves the port. The kernel then only filters and counts packets.
 	Local bool `json:"local,omitempty"`
 	// Peers receive the new connections, and are sorted by address. If there are no peers, connections are refused.
@@ -42,8 +44,8 @@ type Service struct {
 	// Shares splits the connections among several backends or clusters by weight. Peers then includes the peers of all shares.
 	// A peer that belongs to no share gets no new clients.
 	Shares []Share `json:"shares,omitempty"`
-	// Lingering lists former peers, such as terminating pods, that keep their UDP flows. It is sorted. Stored files and older releases know
-	// it by its JSON name.
+	// Lingering lists the addresses that get no new flows, but keep their old ones, such as terminating pods. It is sorted. Its JSON name is
+	// that of the stored files.
 	Lingering []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 	// AffinityTimeout is how long a client stays with its peer after its last new connection.
 	AffinityTimeout time.Duration `json:"affinity,omitempty"`
@@ -75,7 +77,7 @@ func (s *Service) Equal(o *Service) bool {
 		return false
 	}
 	sameShare := func(a, b Share) bool { return a.Weight == b.Weight && slices.Equal(a.Peers, b.Peers) }
-	return slices.Equal(s.Peers, o.Peers) &&
+	return s.Object == o.Object && slices.Equal(s.Peers, o.Peers) &&
 		slices.Equal(s.Lingering, o.Lingering) &&
 		slices.EqualFunc(s.Shares, o.Shares, sameShare)
 }
@@ -93,7 +95,7 @@ func (s *Service) HasPeer(peer netip.AddrPort) bool {
 	return found
 }
 
-// KeepsFlowsTo reports whether existing UDP flows may stay with an address.
+// KeepsFlowsTo reports whether existing flows may stay with an address.
 func (s *Service) KeepsFlowsTo(address netip.AddrPort) bool {
 	_, lingers := slices.BinarySearchFunc(s.Lingering, address, netip.AddrPort.Compare)
 	return lingers || s.HasPeer(address)
@@ -121,7 +123,7 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 		desired.Addresses[a.Address] = a.Interface
 	}
 	desired.openProxyPorts(m)
-	slotsByNamespace := map[string]int{}
+	slotsByNamespace, lingeringByNamespace := map[string]int{}, map[string]int{}
 	for _, stream := range m.Streams {
 		service := &Service{Key: KeyOf(stream), Local: !stream.KernelCanForward()}
 		service.setSourceRanges(stream)
@@ -133,13 +135,18 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 		}
 		backends := stream.AllBackends()
 		service.setPeers(m, backends, MaxPeers)
-		lingering := m.Lingering(stream)
-		service.Lingering = lingering[:min(len(lingering), MaxPeers)]
+		service.Object = stream.Kind + " " + stream.Namespace + "/" + stream.Name
 		// Each service has a hash table in kernel memory, and more peers need more slots. Once a namespace has used up its budget of slots, each
 		// of its further services is cut down to smallTablePeers (16) peers.
 		slotsByNamespace[stream.Namespace] += service.SlotCount()
 		if slotsByNamespace[stream.Namespace] > maxSlotsPerNamespace {
 			service.setPeers(m, backends, smallTablePeers)
+		}
+		// For TCP, the lingering addresses take kernel memory too, so they have a budget of the same size.
+		lingering := slices.DeleteFunc(m.Lingering(stream), service.HasPeer)
+		if count := min(len(lingering), MaxPeers, maxSlotsPerNamespace-lingeringByNamespace[stream.Namespace]); count > 0 {
+			service.Lingering = lingering[:count]
+			lingeringByNamespace[stream.Namespace] += count
 		}
 		desired.Services[service.Key] = service
 	}

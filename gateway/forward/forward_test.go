@@ -174,7 +174,7 @@ func TestUDPFlowsStayWithATerminatingPodWhileItServes(t *testing.T) {
 		if len(s.Peers) != 1 || !s.HasPeer(ready) {
 			t.Errorf("%s: new flows go to %v", transport, s.Peers)
 		}
-		// An unanswered SYN is better off with a ready pod, and an established connection stays anyway.
+		// TCP goes by Upstream.Listed instead.
 		isUDP := transport == model.UDP
 		if s.KeepsFlowsTo(terminating) != isUDP || s.KeepsFlowsTo(failing) {
 			t.Errorf("%s: flows stay with %v", transport, s.Lingering)

@@ -125,28 +125,34 @@ type ServiceAddress struct {
 	Interface string `json:"Interface"`
 }
 
-// Lingering returns the sorted addresses that keep their UDP flows from s, even if they get no new ones:
-//   - Pods that are terminating, but still serve.
-//   - The NodePorts through which this host reached its pods before it switched to their own IPs.
+// Lingering returns the sorted addresses that keep their flows from s, even if they get no new ones.
 func (m *Model) Lingering(s *Stream) []netip.AddrPort {
-	if s.Transport != UDP {
-		return nil
-	}
 	var addresses []netip.AddrPort
 	for _, backend := range s.AllBackends() {
 		u := m.UpstreamNamed(backend.Upstream)
-		for _, p := range u.Peers {
-			if p.Down {
-				continue
-			}
-			if p.Draining {
-				addresses = append(addresses, p.Address)
-			}
-			if nodePort, found := u.NodePorts[p.Address]; found {
-				addresses = append(addresses, nodePort)
-			}
+		if s.Transport == UDP {
+			addresses = append(addresses, u.keepingUDPFlows()...)
+		} else {
+			addresses = append(addresses, u.Listed...)
 		}
 	}
 	slices.SortFunc(addresses, netip.AddrPort.Compare)
 	return slices.Compact(addresses)
+}
+
+// keepingUDPFlows returns the pods that are terminating but still serve, and the NodePorts through which this host reached its pods before
+// it switched to their own IPs.
+func (u *Upstream) keepingUDPFlows() (addresses []netip.AddrPort) {
+	for _, p := range u.Peers {
+		if p.Down {
+			continue
+		}
+		if p.Draining {
+			addresses = append(addresses, p.Address)
+		}
+		if nodePort, found := u.NodePorts[p.Address]; found {
+			addresses = append(addresses, nodePort)
+		}
+	}
+	return addresses
 }

@@ -53,6 +53,10 @@ type Upstream struct {
 	// pod through the NodePort, and later directly. This map lets it keep the flows that began through the NodePort.
 	NodePorts map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
 
+	// Listed is only for TCP that the kernel forwards, and is sorted. It has the addresses of all endpoints, whatever their conditions, their
+	// nodes' NodePorts, and the cluster IP. An open connection to one of them still leads to this Service.
+	Listed []netip.AddrPort `json:",omitempty"`
+
 	// Clusters is nil unless the peers may come from several clusters.
 	Clusters *Clusters `json:",omitempty"`
 }

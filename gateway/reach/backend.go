@@ -16,6 +16,9 @@ type Backend struct {
 	BackendSettings
 	// Endpoints excludes the addresses that the host's configuration denies, and is sorted by Endpoint.Compare.
 	Endpoints []Endpoint
+	// ListedNodes names the nodes of all endpoints, also of those that are not ready, and is sorted. It is set only where the caller of
+	// Table.NodePortsOf needs it.
+	ListedNodes []string
 	// NeedsCompanion is set if this port can only be reached through a NodePort, but has none. A companion is an additional NodePort
 	// Service that headgate creates for the same pods.
 	NeedsCompanion bool
@@ -65,6 +68,7 @@ func (b *Backend) Equal(o *Backend) bool {
 	return b.BackendSettings == o.BackendSettings &&
 		b.NeedsCompanion == o.NeedsCompanion &&
 		b.HomeOnlyReason == o.HomeOnlyReason &&
+		slices.Equal(b.ListedNodes, o.ListedNodes) &&
 		slices.Equal(b.Endpoints, o.Endpoints)
 }
 

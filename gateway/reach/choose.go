@@ -183,6 +183,29 @@ func (t *Table) BypassedNodePort(b *Backend, pod Peer) (nodePort netip.AddrPort,
 	return nodePort, nodePort.IsValid()
 }
 
+// NodePortsOf returns the NodePorts of b on its ListedNodes and on the spare nodes, whether or not they are in use now.
+func (t *Table) NodePortsOf(b *Backend) (nodePorts []netip.AddrPort) {
+	if b.NodePort == 0 {
+		return nil
+	}
+	names := b.ListedNodes
+	if b.allowsNodePort() {
+		names = slices.Concat(names, t.SpareNodes)
+	}
+	for _, name := range names {
+		n := t.Nodes[name]
+		if n == nil || snapshot.QualifierOfNode(name) != b.Cluster {
+			continue
+		}
+		for _, address := range n.Addresses {
+			if address.IsValid() {
+				nodePorts = append(nodePorts, netip.AddrPortFrom(address, b.NodePort))
+			}
+		}
+	}
+	return nodePorts
+}
+
 // The NodePort of a node that is not ready, or is excluded from load balancers, is only a second choice, so it scores like Pending.
 func (t *Table) rankOfPeer(p Peer) int {
 	if p.Way == WayNodePort && p.State == Up && t.Nodes[p.Node].AvoidNodePort {

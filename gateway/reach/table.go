@@ -129,6 +129,7 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 		if routesChanged && b.hasIPv6() {
 			return true
 		}
-		return slices.ContainsFunc(b.Endpoints, func(e Endpoint) bool { return changedNodes[e.Node] })
+		return slices.ContainsFunc(b.Endpoints, func(e Endpoint) bool { return changedNodes[e.Node] }) ||
+			slices.ContainsFunc(b.ListedNodes, func(name string) bool { return changedNodes[name] })
 	}
 }

@@ -89,6 +89,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, stored *upstreamOutput) {
 	built.Peers = u.sortedPeers()
 	built.Pods = u.onlyPodByNodePort
 	built.NodePorts = u.nodePortByUDPPod
+	built.Listed = u.sortedListed()
 	built.Reserve = u.viaClusterIP
 	built.Outside = u.hasExternalPeers
 	st.peerQuota.setDemand(stored, len(built.Peers))
@@ -148,6 +149,8 @@ type upstreamBuild struct {
 	// unreachable is set if the probes of all peers fail.
 	unreachable       bool
 	onlyPodByNodePort map[netip.AddrPort]netip.AddrPort // NodePort peer -> the only pod behind it, for sticky sessions
+	listed            []netip.AddrPort                  // as in model.Upstream, but not sorted yet
+	listedNodes       []string                          // the nodes of all endpoints, whatever their conditions
 	nodePortByUDPPod  map[netip.AddrPort]netip.AddrPort // directly reached UDP pod -> the NodePort on its node
 }
 
@@ -235,6 +238,7 @@ func (u *upstreamBuild) addEndpointSlices() {
 		u.endpoints = slices.Grow(u.endpoints, len(slice.Endpoints))
 		for i := range slice.Endpoints {
 			u.addEndpoint(slice, &slice.Endpoints[i], targetPort, refused)
+			u.listEndpoint(&slice.Endpoints[i], targetPort)
 		}
 		if message := refused.Message(); message != "" {
 			u.problems = append(u.problems, problem.Problem{

@@ -135,6 +135,7 @@ func (u *upstreamBuild) mergePart(part *upstreamBuild, index uint8, share snapsh
 	for pod, nodePort := range part.nodePortByUDPPod {
 		collection.InitAndPut(&u.nodePortByUDPPod, pod, nodePort)
 	}
+	u.listed = append(u.listed, part.listed...)
 	u.hasExternalPeers = u.hasExternalPeers || part.hasExternalPeers
 	for _, p := range part.peers {
 		p.Cluster = index

@@ -49,6 +49,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	// if the user has asked for the cluster IP with the mode "service", and the traffic really goes there.
 	usesClusterIPByChoice := u.viaClusterIP && backend.Mode == model.ReachService
 	backend.NeedsCompanion = u.Reachability.NeedsCompanion(backend) && !usesClusterIPByChoice
+	u.listWaysToPods(backend)
 	u.backends = append(u.backends, backend)
 	choice := u.Reachability.Choose(backend)
 	u.unreachable = choice.AllDown

@@ -26,6 +26,10 @@ func (r Ref) isUDP() bool { return model.IsUDPVariant(r.Variant) }
 
 func (r Ref) isStream() bool { return model.IsStreamVariant(r.Variant) }
 
+func (r Ref) isTCPInKernel() bool {
+	return r.isStream() && !r.isUDP() && strings.ContainsAny(r.Variant, "46")
+}
+
 func (r Ref) protocol() string {
 	if r.isUDP() {
 		return "UDP"
