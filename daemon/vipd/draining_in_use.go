@@ -12,10 +12,15 @@ import (
 
 	"headgate/internal/process"
 	"headgate/internal/realtime"
+	"headgate/vip/nat"
 )
 
 // maxUseCheckInterval limits how long the status reports connections that have ended.
 const maxUseCheckInterval = 10 * time.Second
+
+// mayKeepVIPsUnasked reports whether a fault may leave a VIP on the loopback for long. On a host that routes for others, such a VIP cuts
+// containers and pods off from its Services. Docker may start at any time, so the answer must not be cached.
+func mayKeepVIPsUnasked() bool { return !nat.RoutesForOthers() }
 
 // watchConnectionsInUse tells the speaker which of the VIPs that a fault has moved away still have connections here.
 func (p *Process) watchConnectionsInUse(ctx context.Context) error {
@@ -34,6 +39,10 @@ func (p *Process) watchConnectionsInUse(ctx context.Context) error {
 			continue
 		}
 		nextCheck = time.After(min(d.keepDuration/4, maxUseCheckInterval))
+		if !mayKeepVIPsUnasked() {
+			_ = p.speaker.SetVIPsInUse(ctx, nil) // fails only while the process stops
+			continue
+		}
 		inUse, err := readVIPsInUse(vipOf)
 		if err != nil {
 			d.log.Warn("connections from before a failback may be cut after vip.keepFlows", "err", err)

@@ -148,7 +148,15 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 	// The service still exists. Only UDP flows and unanswered TCP connection attempts can switch to another endpoint, and they must do so if
 	// their endpoint was removed.
 	canRebalance := f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent
-	return canRebalance && !service.KeepsFlowsTo(f.Backend)
+	return canRebalance && mustLeave(service, f.Backend)
+}
+
+// mustLeave reports whether the flows that can switch to another endpoint must do so. A lingering one may never answer a SYN.
+func mustLeave(service *forward.Service, endpoint netip.AddrPort) bool {
+	if service.Transport == model.TCP {
+		return !service.HasPeer(endpoint)
+	}
+	return !service.KeepsFlowsTo(endpoint)
 }
 
 // bypassesServiceHere also covers clients on the edge hosts. While another host has the address, their entries must stay: a copy of the
@@ -195,7 +203,7 @@ func (ss *serviceState) mayHaveStaleFlows(old *serviceState) bool {
 }
 
 func losesEndpoints(before, after *forward.Service) bool {
-	isLost := func(a netip.AddrPort) bool { return !after.KeepsFlowsTo(a) }
+	isLost := func(a netip.AddrPort) bool { return !mustLeave(before, a) && mustLeave(after, a) }
 	return slices.ContainsFunc(before.Lingering, isLost) ||
 		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return isLost(p.Address) })
 }

@@ -71,6 +71,12 @@ func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
 		addOutage(health.ForwardingFirewalled, text)
 		status.Firewalled = append(status.Firewalled, text)
 	}
+	if shortages := s.portShortages.Load(); shortages != nil {
+		for _, shortage := range *shortages {
+			status.Problems = append(status.Problems, shortage.String())
+			status.Conditions.Add(health.SourcePortsExhausted, "%s", shortage)
+		}
+	}
 	if s.flowReplicator == nil || status.InKernel == 0 {
 		return status
 	}

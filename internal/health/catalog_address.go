@@ -19,6 +19,7 @@ const (
 	ForwardingBlocked    Code = "ForwardingBlocked"
 	ForwardingFirewalled Code = "ForwardingFirewalled"
 	ForwardingIncomplete Code = "ForwardingIncomplete"
+	SourcePortsExhausted Code = "SourcePortsExhausted"
 	ControlPlaneNodeDown Code = "ControlPlaneNodeDown"
 	HostGivesWay         Code = "HostGivesWay"
 	HostDrained          Code = "HostDrained"
@@ -105,6 +106,11 @@ func addressKinds() []Kind {
 			Code: ForwardingFirewalled, Severity: Critical, Degrades: true, Topic: TopicVIP,
 			Meaning: "A firewall of this host drops the packets of TCP and UDP services.",
 			Remedy:  RunDoctor,
+		},
+		{
+			Code: SourcePortsExhausted, Severity: Critical, Degrades: true, Topic: TopicVIP,
+			Meaning: "New connections to a TCP or UDP service fail, because all source ports towards one of its pods are taken.",
+			Remedy:  "headgate services",
 		},
 		{
 			Code: ForwardingIncomplete, Severity: Warning, Topic: TopicVIP,

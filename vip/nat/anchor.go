@@ -111,5 +111,6 @@ func (t *table) openAnchor() (err error) {
 // addOwnedTable creates the anchor with the owner flag, which needs Linux 5.13. The nftables library cannot set table flags.
 func (t *table) addOwnedTable() error {
 	const ownerFlag = 2 // NFT_TABLE_F_OWNER
-	return t.commitRaw(unix.NFT_MSG_NEWTABLE, nfnetlink.Text(unix.NFTA_TABLE_NAME, anchorName), number(unix.NFTA_TABLE_FLAGS, ownerFlag))
+	attributes := []nfnetlink.Attributes{nfnetlink.Text(unix.NFTA_TABLE_NAME, anchorName), number(unix.NFTA_TABLE_FLAGS, ownerFlag)}
+	return t.commitRaw(rawMessage{unix.NFT_MSG_NEWTABLE, attributes})
 }

@@ -216,3 +216,5 @@ func drop() part { return part{&expr.Verdict{Kind: expr.VerdictDrop}} }
 func goTo(chain string) part { return part{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}} }
 
 func reset() part { return part{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}} }
+
+func jump(chain string) part { return part{&expr.Verdict{Kind: expr.VerdictJump, Chain: chain}} }

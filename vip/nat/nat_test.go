@@ -89,6 +89,7 @@ func serviceWithFeatures(address netip.AddrPort, features int) *forward.Service 
 		ip = ip.Next()
 		s.Peers = append(s.Peers, forward.Peer{Address: netip.AddrPortFrom(ip, 53), Weight: 1})
 	}
+	s.Lingering = []netip.AddrPort{netip.AddrPortFrom(ip.Next(), 53)}
 	if address.Addr().IsUnspecified() {
 		return s
 	}

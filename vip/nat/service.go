@@ -1,6 +1,7 @@
 package nat
 
 import (
+	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -78,6 +79,13 @@ func slotMapValue(p netip.AddrPort) []byte {
 	return slices.Concat(p.Addr().AsSlice(), bigEndian(p.Port()), []byte{0, 0})
 }
 
+func parseSlotMapValue(value []byte) netip.AddrPort {
+	const portAndPadding = 4
+	addressBytes := len(value) - portAndPadding
+	ip, _ := netip.AddrFromSlice(value[:addressBytes])
+	return netip.AddrPortFrom(ip, binary.BigEndian.Uint16(value[addressBytes:]))
+}
+
 // installedService is a service whose rules are in the kernel, with the names of the sets that they use.
 type installedService struct {
 	*forward.Service // nil if a previous process has written the rules
@@ -86,6 +94,7 @@ type installedService struct {
 
 // writeService keeps the service's counters and session affinity entries.
 func (t *table) writeService(s *forward.Service) {
+	t.writeBackends(s)
 	old := t.services[s.Key]
 	onlyBackendsDiffer := s.EqualExceptPeers(old.Service)
 	if onlyBackendsDiffer && s.SlotCount() == old.SlotCount() { // The rules can stay, so update only the slots.

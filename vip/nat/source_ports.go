@@ -8,7 +8,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"headgate/vip/nfnetlink"
+	"headgate/vip/conntrack"
 )
 
 // masqueradeChain makes the host's own address the NAT source.
@@ -22,11 +22,20 @@ const (
 	randomPort
 )
 
+const firstUnprivileged = 1024
+
+// SourcePorts returns how many flows like f fit between one source address and one backend, unless the address is spread.
+func SourcePorts(f conntrack.Flow) int {
+	if f.Protocol == unix.IPPROTO_TCP && f.Movable() {
+		return math.MaxUint16 + 1 - lowestPort
+	}
+	return math.MaxUint16 + 1 - firstUnprivileged
+}
+
 // isUDPFromPrivilegedPort matches the flows that need an explicit range of source ports. Without one, the kernel maps a port below 1024 to
 // one of at most 511 similar ports, and drops further flows. Devices send syslog, NTP and IKE from such ports. Their range must include the
 // low ports, so that a free one is kept.
 func isUDPFromPrivilegedPort() part {
-	const firstUnprivileged = 1024
 	return append(protocol(unix.IPPROTO_UDP), compare(loadPort(source, regFirst), expr.CmpOpLt, bigEndian(firstUnprivileged)...)...)
 }
 
@@ -51,17 +60,12 @@ func (t *table) writeMasquerade() {
 // widenMasquerade puts the rule for privileged UDP ports at the head of masqueradeChain, which must have been committed. The nftables
 // library omits the flag without which the kernel ignores the port range of a masquerade.
 func (t *table) widenMasquerade() error {
-	var expressions []nfnetlink.Attributes
-	for _, e := range slices.Concat(isUDPFromPrivilegedPort(), loadPortRange(1, math.MaxUint16)) {
-		encoded, err := expr.Marshal(byte(t.nft.Family), e)
-		if err != nil {
-			return err
-		}
-		expressions = append(expressions, nfnetlink.Nested(unix.NFTA_LIST_ELEM, encoded))
+	var rule rawRule
+	rule.add(t.family, isUDPFromPrivilegedPort(), loadPortRange(1, math.MaxUint16))
+	rule.addEncoded("masq", number(unix.NFTA_MASQ_FLAGS, unix.NF_NAT_RANGE_PROTO_SPECIFIED),
+		number(unix.NFTA_MASQ_REG_PROTO_MIN, regSpare), number(unix.NFTA_MASQ_REG_PROTO_MAX, regSpare+1))
+	if rule.err != nil {
+		return rule.err
 	}
-	masquerade := nfnetlink.Nested(unix.NFTA_LIST_ELEM, nfnetlink.Text(unix.NFTA_EXPR_NAME, "masq"), nfnetlink.Nested(unix.NFTA_EXPR_DATA,
-		number(unix.NFTA_MASQ_FLAGS, unix.NF_NAT_RANGE_PROTO_SPECIFIED),
-		number(unix.NFTA_MASQ_REG_PROTO_MIN, regSpare), number(unix.NFTA_MASQ_REG_PROTO_MAX, regSpare+1)))
-	return t.commitRaw(unix.NFT_MSG_NEWRULE, nfnetlink.Text(unix.NFTA_RULE_TABLE, TableName),
-		nfnetlink.Text(unix.NFTA_RULE_CHAIN, masqueradeChain), nfnetlink.Nested(unix.NFTA_RULE_EXPRESSIONS, append(expressions, masquerade)...))
+	return t.commitRaw(rule.message(masqueradeChain))
 }

@@ -213,6 +213,9 @@ func vipCauses() []cause {
 		{health.ForwardingFirewalled, statusAndDoctorFail, func(h *host) {
 			h.vip.Services = &vipclient.Services{Conditions: health.List{health.New(health.ForwardingFirewalled, "ufw drops")}}
 		}},
+		{health.SourcePortsExhausted, statusAndDoctorFail, func(h *host) {
+			h.vip.Services = &vipclient.Services{Conditions: health.List{health.New(health.SourcePortsExhausted, "add pods")}}
+		}},
 		{health.ForwardingIncomplete, noFailure, func(h *host) {
 			h.vip.Services = &vipclient.Services{Conditions: health.List{health.New(health.ForwardingIncomplete, "not copied")}}
 		}},
