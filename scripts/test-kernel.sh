@@ -22,7 +22,7 @@ suite=(
   sync/backend/hostnet .
   sync/backend/noderoutes .
   test/system/dsr '^Test(Packets|Probes)$'
-  test/system/vip 'TestVIP/^services:_(failover|in_transit_at_a_takeover|a_UDP_client_.*|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
+  test/system/vip 'TestVIP/^guests|^services:_(failover|half_closed|source_ports_run_out|in_transit_at_a_takeover|a_UDP_client_.*|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
 )
 skip='Thousand|KilledAtAnyMoment|SavedRuleset'
 

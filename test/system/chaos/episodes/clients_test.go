@@ -82,13 +82,17 @@ type connection struct {
 	conn    net.Conn
 	// isSettled requires the right certificate of all sites. Otherwise that of a new Ingress may not have been read yet.
 	isSettled bool
+	// fixedPort is the source port of a client that loses power instead of closing its connections, or 0.
+	fixedPort int
 }
 
 func (c *connection) close() {
-	if c.conn != nil {
+	if c.conn != nil && c.fixedPort != 0 {
+		_ = netns.Vanish(c.conn)
+	} else if c.conn != nil {
 		_ = c.conn.Close()
-		c.conn = nil
 	}
+	c.conn = nil
 }
 
 func (c *connection) ask(ctx context.Context, r request) (outcome string) {
@@ -153,7 +157,12 @@ func (c *connection) exchange(ctx context.Context, r request) (status int, body 
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	if c.conn == nil {
-		if c.conn, err = c.client.Dial(ctx, "tcp", r.address.String()); err != nil {
+		if c.fixedPort != 0 {
+			c.conn, err = c.dialFromFixedPort(ctx, r.address.String())
+		} else {
+			c.conn, err = c.client.Dial(ctx, "tcp", r.address.String())
+		}
+		if err != nil {
 			return 0, "", err
 		}
 		if r.usesTLS() {
@@ -197,10 +206,13 @@ type clients struct {
 func (l *lab) startClients() *clients {
 	ctx, cancel := context.WithCancel(l.t.Context())
 	c := &clients{cancel: cancel}
-	start := func(destination request, pause time.Duration) {
+	startFrom := func(fixedPort int, destination request, pause time.Duration) {
 		random := rand.New(rand.NewPCG(l.random.Uint64(), 0))
-		c.running.Go(func() { c.keepAsking(ctx, l.network.Client, destination, pause, random) })
+		conn := &connection{client: l.network.Client, timeout: time.Second, fixedPort: fixedPort}
+		c.running.Go(func() { c.keepAsking(ctx, conn, destination, pause, random) })
 	}
+	start := func(destination request, pause time.Duration) { startFrom(0, destination, pause) }
+	fixedPort := 20000 // below the ports that the kernel assigns
 	for _, destination := range l.ingressDestinations() {
 		pause := 100 * time.Millisecond
 		if destination.usesTLS() { // Most of these requests need a handshake.
@@ -214,13 +226,16 @@ func (l *lab) startClients() *clients {
 			start(request{address: netip.AddrPortFrom(ip, 80), toPool: true}, 150*time.Millisecond)
 			start(request{address: netip.AddrPortFrom(ip, pick(l.random, uint16(7000), extraGatewayPort)), toPool: true}, time.Second)
 			start(request{address: netip.AddrPortFrom(ip, pick(l.random, uint16(80), 7000)), toPool: true, isUDP: true}, 300*time.Millisecond)
+			for _, port := range []uint16{80, 7000} {
+				fixedPort++
+				startFrom(fixedPort, request{address: netip.AddrPortFrom(ip, port), toPool: true}, time.Second)
+			}
 		}
 	}
 	return c
 }
 
-func (c *clients) keepAsking(ctx context.Context, client *netns.Namespace, destination request, pause time.Duration, random *rand.Rand) {
-	conn := connection{client: client, timeout: time.Second}
+func (c *clients) keepAsking(ctx context.Context, conn *connection, destination request, pause time.Duration, random *rand.Rand) {
 	defer conn.close()
 	variants := destination.variants()
 	// On the address of a Gateway or Service, the site that always works shows best whether Ingresses are served there.

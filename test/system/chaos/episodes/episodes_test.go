@@ -119,6 +119,7 @@ func (l *lab) runEpisode(name string, steps []step, judgeSessions func([]session
 		judgeSessions(clients.sessions)
 	}
 	l.judgeApplications(clients.sessions)
+	l.checkHalfClosedEntries()
 	if hasPassed = len(l.violations) == 0; hasPassed {
 		l.t.Logf("%s has passed: %d answers, %d sessions, settled in %v", name, len(answers), len(clients.sessions), settledIn.Round(time.Second))
 	}

@@ -53,7 +53,11 @@ func startPods(t *testing.T, node *netns.Namespace) *pods {
 
 func (p *pods) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ip := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr).IP
-	_, _ = io.WriteString(w, p.answerOf(ip[len(ip)-1]))
+	if answer := p.answerOf(ip[len(ip)-1]); isUnclosed(r.URL.Path) {
+		answerAndAbandon(w, r.URL.Path, answer)
+	} else {
+		_, _ = io.WriteString(w, answer)
+	}
 }
 
 func (p *pods) serveUDP(pod byte) {

@@ -79,6 +79,7 @@ func (l *lab) startSessions(ctx context.Context, c *clients) {
 	}
 	start(busyRate, l.busySession)
 	start(proxyRate, l.proxySession)
+	start(unclosedRate, l.unclosedSession)
 }
 
 func (l *lab) runSession(ctx context.Context, s *session, requests int) (err error) {
@@ -87,6 +88,10 @@ func (l *lab) runSession(ctx context.Context, s *session, requests int) (err err
 		return err
 	}
 	defer c.close()
+	if isUnclosed(s.path) {
+		requests = 1
+		defer abandon(c.conn, s.path, clientClosesPath)
+	}
 	if s.usesTLS() {
 		c.conn = withTLS(c.conn, s.request)
 	}
