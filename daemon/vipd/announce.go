@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"headgate/config"
+	"headgate/daemon/forwarder"
 	"headgate/gateway/bgpconfig"
 	"headgate/internal/wakeup"
 	"headgate/vip/bgp"
@@ -45,7 +45,7 @@ type bgpAnnouncer struct {
 
 func (p *Process) openRouters() {
 	r := &bgpAnnouncer{
-		host: p.host, sessions: bgp.New(p.host, p.log.With("component", "bgp")), configuredVIPs: configuredVIPs(p.config),
+		host: p.host, sessions: bgp.New(p.host, p.log.With("component", "bgp")), configuredVIPs: forwarder.ConfiguredVIPs(p.config),
 		isSingleHost: p.expectedMembers() == 0, changed: make(chan struct{}, 1),
 	}
 	// The kernel removes the loopback addresses after this lifetime unless they are renewed. If this process dies, they must outlast the
@@ -56,35 +56,6 @@ func (p *Process) openRouters() {
 	r.kernelOnly.Store(new(map[netip.Addr]bool))
 	r.setPlan(p.config.BGPPlan())
 	p.routers = r
-}
-
-func configuredVIPs(c config.Config) (vips []speaker.VIP) {
-	plan := c.BGPPlan()
-	for _, configured := range c.VIP.All() {
-		// The VIP of the Kubernetes API is Independent: it works without nginx and the cluster, so their health does not affect its owner.
-		v := speaker.VIP{
-			Name: configured.Name, Priority: uint8(configured.Priority), NoPreempt: configured.NoPreempt,
-			PreemptDelay: time.Duration(configured.PreemptDelay), Mode: modeOf(configured.Mode(plan)), Independent: c.VIP.IsControlPlane(configured),
-		}
-		for _, text := range configured.Addresses {
-			if prefix, err := config.ParseVIP(text); err == nil { // validated before
-				v.Addresses = append(v.Addresses, speaker.Address{IP: prefix.Addr(), Bits: prefix.Bits(), Interface: configured.Interface})
-			}
-		}
-		vips = append(vips, v)
-	}
-	return vips
-}
-
-func modeOf(m bgpconfig.Mode) speaker.Mode {
-	switch m {
-	case bgpconfig.Owner:
-		return speaker.ByOwner
-	case bgpconfig.All:
-		return speaker.ByAll
-	default:
-		return speaker.ByARP
-	}
 }
 
 // The addresses of Services switch between ARP and BGP when the Services are next applied. The VIPs from the configuration file keep their
@@ -161,22 +132,7 @@ func (r *bgpAnnouncer) Path(a netip.Addr) speaker.Path {
 	}
 }
 
-// A Service address that BGP announces is kernel-only if the kernel forwards all its ports, so that it needs no local process such as
-// nginx.
-func (r *bgpAnnouncer) setServices(state *serviceState) {
-	kernelOnly := map[netip.Addr]bool{}
-	for key, s := range state.services {
-		address := key.Address.Addr()
-		if !state.modes[address].BGP() || slices.Contains(state.network.VIPs, address) {
-			continue // The address is announced by ARP, or is one of the configured VIPs.
-		}
-		if _, seen := kernelOnly[address]; !seen {
-			kernelOnly[address] = true
-		}
-		if s.Local {
-			kernelOnly[address] = false
-		}
-	}
+func (r *bgpAnnouncer) setKernelOnly(kernelOnly map[netip.Addr]bool) {
 	previous := *r.kernelOnly.Swap(&kernelOnly)
 	if !maps.Equal(kernelOnly, previous) {
 		r.signalChange()

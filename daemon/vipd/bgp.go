@@ -54,14 +54,7 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	if err := p.config.CheckAnnouncementModes(next); err != nil {
 		return "", err
 	}
-	s := p.services
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.configuredBGP = next.BGPPlan()
-	s.updateBGPPlan()
-	if s.desired != nil && !s.appliedState.Load().bgpPlan.Equal(s.bgpPlan()) {
-		s.reconcile(ctx)
-	}
+	p.services.SetConfiguredBGP(ctx, next.BGPPlan())
 	return "the BGP settings are applied", nil
 }
 
@@ -76,15 +69,4 @@ func settingsThatNeedRestart(running, next config.Config) (settings []string) {
 		settings = append(settings, "bgp.advertisements")
 	}
 	return settings
-}
-
-// The caller must hold s.mu.
-func (s *services) updateBGPPlan() {
-	plan := s.configuredBGP
-	if s.desired != nil {
-		plan = plan.Merge(s.desired.Peering)
-	}
-	if s.process.routers != nil {
-		s.process.routers.setPlan(plan)
-	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"headgate/config"
+	"headgate/daemon/forwarder"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -33,7 +34,7 @@ func newClassGuard(c config.Config, withhold func(context.Context, []netip.Addr)
 		}
 	}
 	g := &classGuard{withhold: withhold, unconfirmed: map[netip.Addr]string{}}
-	for _, vip := range configuredVIPs(c) {
+	for _, vip := range forwarder.ConfiguredVIPs(c) {
 		for _, a := range vip.Addresses {
 			if class, found := classOf[a.IP]; found {
 				g.unconfirmed[a.IP] = class

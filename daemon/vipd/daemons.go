@@ -50,7 +50,7 @@ func (p *Process) queryHandler(ctx context.Context) gossip.QueryHandler {
 		case gossip.TopicVIPHolder:
 			return p.handleHolderQuery(ctx, request)
 		case gossip.TopicDirectReturn:
-			return p.services.dsrManager.HandleRequest(request)
+			return p.services.DSR.HandleRequest(request)
 		case gossip.TopicFloatingIPs:
 			return p.handleFloatingQuery()
 		case gossip.TopicConnectivityTest:

@@ -11,6 +11,7 @@ import (
 
 	"headgate/api/vipclient"
 	"headgate/config"
+	"headgate/daemon/forwarder"
 	"headgate/group/gossip"
 	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
@@ -78,7 +79,7 @@ func (m *members) openHeartbeats(c config.Config, host string, log *slog.Logger)
 // of these networks is their only working connection. The detector does not warn if none arrive there.
 func (m *members) addOptionalHeartbeatLinks(c config.Config, serviceVIPs ...speaker.VIP) {
 	if m != nil && c.VIP.LinkHeartbeat {
-		m.detector.AddInterfaces(append(c.OnLinkVIPs().Interfaces(), interfacesOf(serviceVIPs)...))
+		m.detector.AddInterfaces(append(c.OnLinkVIPs().Interfaces(), forwarder.InterfacesOf(serviceVIPs)...))
 	}
 }
 

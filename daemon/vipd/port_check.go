@@ -28,12 +28,12 @@ const (
 )
 
 func (p *Process) servePortCheck(w http.ResponseWriter, r *http.Request) {
-	p.services.readDrops() // Take a baseline, so that earlier drops are not attributed to the check.
+	p.services.ReadDrops() // Take a baseline, so that earlier drops are not attributed to the check.
 	report := vipclient.PortCheck{Host: p.host, Began: time.Now(), QueryErrorsByHost: map[string]string{}}
 	if p.members != nil {
 		p.checkPorts(r.Context(), &report)
 	}
-	report.Drops = p.services.readDrops()
+	report.Drops = p.services.ReadDrops()
 	socket.WriteJSON(w, http.StatusOK, report)
 }
 

@@ -30,7 +30,7 @@ func (t portTarget) inboundOnly() bool {
 func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portTarget {
 	targets := map[netip.AddrPort]portTarget{}
 	group := p.groupStatus()
-	state := p.services.appliedState.Load()
+	state := p.services.View()
 	listeners := slices.Concat(p.config.Listeners.HTTP, p.config.Listeners.HTTPS)
 	p.addHostTargets(targets, group, listeners)
 
@@ -41,10 +41,10 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 	addVIPPort := func(addrPort netip.AddrPort, service *forward.Service) {
 		addresses := []netip.Addr{addrPort.Addr()}
 		if addrPort.Addr().IsUnspecified() {
-			addresses = state.vipsOfWildcardListeners()
+			addresses = state.WildcardVIPs
 		}
 		for _, a := range addresses {
-			owner := ownerByVIPName[state.vipOf[a]]
+			owner := ownerByVIPName[state.VIPOf[a]]
 			if owner == "" || a.Is4() != addrPort.Addr().Is4() {
 				continue
 			}
@@ -67,15 +67,15 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 	for _, addrPort := range slices.Concat(listeners, p.streamProcessTCPPorts(ctx)) {
 		addVIPPort(addrPort, nil)
 	}
-	for key, s := range state.services {
+	for key, s := range state.Services {
 		realtime.Yield()
 		if key.Transport == model.TCP {
 			addVIPPort(key.Address, s)
 		}
 	}
 	ownerByAddress := map[netip.Addr]string{}
-	for _, a := range state.vipsOfWildcardListeners() {
-		ownerByAddress[a] = ownerByVIPName[state.vipOf[a]]
+	for _, a := range state.WildcardVIPs {
+		ownerByAddress[a] = ownerByVIPName[state.VIPOf[a]]
 	}
 	for _, t := range daemonTargets(p.config, p.host, p.hostAddresses(group), ownerByAddress) {
 		if _, taken := targets[t.Address]; !taken {
@@ -115,7 +115,7 @@ func (p *Process) addHostTargets(targets map[netip.AddrPort]portTarget, group vi
 		hostIP := ports.gossip.Addr()
 		hostPorts := []netip.AddrPort{ports.gossip, ports.heartbeat}
 		// The port for replicating connection tracking entries only matters if the kernel forwards any service.
-		if c := p.services.flowReplicator; c != nil && p.services.appliedState.Load().countInKernel() > 0 {
+		if c := p.services.Replicator; c != nil && p.services.View().InKernel > 0 {
 			hostPorts = append(hostPorts, netip.AddrPortFrom(hostIP, c.Listen.Port()))
 		}
 		for _, addrPort := range hostPorts {

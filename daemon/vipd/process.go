@@ -22,6 +22,7 @@ import (
 
 	"headgate/api/vipclient"
 	"headgate/config"
+	"headgate/daemon/forwarder"
 	"headgate/internal/realtime"
 	"headgate/internal/shutdown"
 	"headgate/internal/socket"
@@ -52,7 +53,7 @@ type Process struct {
 	scheduler          string // such as "SCHED_RR 10", for the status
 	socket             *socket.Socket
 	routes             *noderoutes.Reconciler
-	services           *services
+	services           *forwarder.Services
 	firstVIPConfigured chan struct{} // signals that a host without VIPs has been given some; capacity 1
 
 	// The remaining parts exist only on a host with VIPs. The speaker is created last, so the others exist if it does.
@@ -140,7 +141,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.drainer.releaseForwardedAddresses()
 	// The host must accept packets for its BGP addresses before the speaker announces them. These are the configured VIPs, and the addresses
 	// of Kubernetes Services.
-	serviceVIPs := p.services.placementInSpeaker.groups
+	serviceVIPs := p.services.Groups()
 	p.putBGPAddressesOnLoopback(serviceVIPs)
 	return p.openSpeaker()
 }
@@ -203,20 +204,20 @@ func (p *Process) openSpeaker() error {
 		Timing: timing,
 
 		VIPs:          p.routers.configuredVIPs,
-		AddressGroups: p.services.placementInSpeaker.groups,
-		ImpededVIPs:   p.services.blocked.Load().vips,
+		AddressGroups: p.services.Groups(),
+		ImpededVIPs:   p.services.ImpededVIPs(),
 		Withheld:      p.classes.addresses(),
 		Grade:         initialGrade(),
 		IgnoreGrade:   !p.config.VIP.MoveByGrade,
 
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
-		OnAddressesChange: p.services.onAddressesChange,
+		OnAddressesChange: p.services.OnAddressesChange,
 
 		DrainTime:       p.drainer.drainDuration(),
 		DrainDeadlines:  p.drainer.drainDeadlines(),
 		OnDrainExtended: p.drainer.keep,
 		OnHoldersChange: p.drainer.setRingMembers,
-		FlowsCopiedTo:   p.services.flowsCopiedTo,
+		FlowsCopiedTo:   p.services.FlowsCopiedTo,
 		OnConflictWon:   p.onConflictWon,
 		Routers:         p.routers,
 		RoutersChanged:  p.routers.changed,
@@ -245,7 +246,7 @@ func (p *Process) Publish(state []byte) {
 		return
 	}
 	// A new state may move a VIP, so replicate the newest connection tracking entries to the other hosts without delay.
-	if c := p.services.flowReplicator; c != nil {
+	if c := p.services.Replicator; c != nil {
 		c.Flush()
 	}
 	if err := p.members.detector.Publish(state); err != nil { // This should not happen: the speaker limits the state's size.
@@ -262,8 +263,8 @@ func (p *Process) onTransition(t speaker.Transition) {
 	}
 	realtime.Yield()
 	p.drainer.onTransition(t)
-	if p.services != nil && p.services.flowReplicator != nil && t.To == speaker.Active {
-		p.services.flowReplicator.NotifyTakeover()
+	if p.services != nil && p.services.Replicator != nil && t.To == speaker.Active {
+		p.services.Replicator.NotifyTakeover()
 	}
 }
 
@@ -273,8 +274,8 @@ func (p *Process) onConflictWon(vip string) {
 		p.floating.assigner.Take(vip)
 	}
 	p.drainer.attract(vip)
-	if p.services.flowReplicator != nil {
-		p.services.flowReplicator.NotifyTakeover()
+	if p.services.Replicator != nil {
+		p.services.Replicator.NotifyTakeover()
 	}
 }
 
@@ -289,7 +290,7 @@ func (p *Process) Run(ctx context.Context) error {
 	stopParts := func() { cancelParts(context.Cause(speakerCtx)) }
 	socketCtx, stopSocket := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopSocket()
-	parts := []func(context.Context) error{p.routes.Run, p.services.run}
+	parts := []func(context.Context) error{p.routes.Run, p.services.Run}
 	if p.speaker == nil {
 		shutdown.StartStage(speakerCtx, g, stopParts, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
@@ -348,7 +349,7 @@ func (p *Process) close() error {
 		p.kernel.addresses.Close()
 	}
 	if p.services != nil {
-		p.services.close()
+		p.services.Close()
 	}
 	if p.routes != nil {
 		p.routes.Close()

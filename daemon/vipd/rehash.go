@@ -3,7 +3,6 @@ package vipd
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -67,14 +66,14 @@ func (r *rehash) refresh() {
 func (r *rehash) expectRehash() {
 	if r.tunnel != nil {
 		r.tunnel.ExpectRehash()
-		r.process.services.flowReplicator.NotifyRehash()
+		r.process.services.Replicator.NotifyRehash()
 	}
 	r.refresh()
 }
 
 func (r *rehash) setRingHosts(s drain.Shares) {
 	r.ringHosts.Store(&s)
-	r.process.services.flowReplicator.NotifyRehash()
+	r.process.services.Replicator.NotifyRehash()
 	r.refresh()
 }
 
@@ -98,7 +97,7 @@ func (r *rehash) run(ctx context.Context) error {
 		}
 		hasBGPAddresses := len(plan.Routed) > 0
 		if hasBGPAddresses {
-			r.process.services.setPorts(r.sourcePortRange())
+			r.process.services.SetPorts(r.sourcePortRange())
 			nextPoll = tick.After(time.Second)
 		}
 		if hasBGPAddresses && r.tunnel != nil {
@@ -148,7 +147,7 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 
 // isReadyForTraffic reports whether this host can receive traffic without breaking the connections of other hosts.
 func (r *rehash) isReadyForTraffic() bool {
-	return r.tunnel.Prepared() && r.process.services.dsrManager.PinsSynced()
+	return r.tunnel.Prepared() && r.process.services.DSR.PinsSynced()
 }
 
 // A host that had lost all BGP sessions may have lost the other hosts too. If it announced at once, it would get packets of their
@@ -167,7 +166,7 @@ func (r *rehash) mayAnnounceAgain(sessionsBackAt time.Time) bool {
 }
 
 func (r *rehash) plan() drain.Plan {
-	network := r.process.services.appliedState.Load().network
+	network := r.process.services.Network()
 	plan := drain.Plan{Routed: network.Routed, Spread: network.Spread}
 	if r.tunnel == nil || len(plan.Routed) == 0 {
 		return plan
@@ -226,48 +225,4 @@ func (r *rehash) problems() (list []string) {
 			"let IP fragments pass between the hosts, and check the MTU of the path", host))
 	}
 	return list
-}
-
-// The kernel may use a BGP address as the source of a connection that it forwards to a pod, but only if the pod can reply to it. autoSNAT
-// means that the setting vip.snat leaves that decision to headgate.
-func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:revive // flag-parameter: a setting
-	for _, a := range slices.SortedFunc(maps.Keys(p.modes), netip.Addr.Compare) {
-		if !p.modes[a].BGP() {
-			continue
-		}
-		p.network.Routed = append(p.network.Routed, a)
-		// If the address lies in a local subnet, pods in that subnet would use ARP to reach it, and get no answer. WithoutARP keeps the rules
-		// from using it as a source.
-		if autoSNAT && host.subnetIndexOf(a) >= 0 {
-			p.network.WithoutARP = append(p.network.WithoutARP, a)
-		}
-		if p.modes[a] == speaker.ByAll {
-			p.network.Spread = append(p.network.Spread, a)
-		}
-	}
-	// Assume that pods can reply to a BGP address if they are behind the uplink, which is the interface towards the routers.
-	if uplink := host.uplink(p.bgpPlan); autoSNAT && uplink != "" && len(p.network.Routed) > 0 {
-		for _, iface := range append([]string{uplink}, host.tunnels[uplink]...) {
-			p.network.ReplyPaths = append(p.network.ReplyPaths, nat.ReplyPath{Interface: iface, Routed: true})
-		}
-	}
-}
-
-func (s *services) isRouted(a netip.Addr) bool { return s.appliedState.Load().modes[a].BGP() }
-
-func (s *services) isECMP(a netip.Addr) bool { return s.appliedState.Load().modes[a] == speaker.ByAll }
-
-func (s *services) setPorts(ports [2]uint16) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.sourcePortRange == ports {
-		return
-	}
-	s.sourcePortRange = ports
-	if s.rules == nil { // The ports are applied when the rules are created.
-		return
-	}
-	if err := s.rules.SetPorts(ports[0], ports[1]); err != nil {
-		s.log.Warn("the range of source ports is written with the next change of the services", "err", err)
-	}
 }

@@ -5,14 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net/netip"
 	"os"
 
 	"headgate/api/vipclient"
 	"headgate/config"
+	"headgate/daemon/forwarder"
 	users "headgate/internal/account"
 	"headgate/internal/statefile"
 	"headgate/sync/backend/noderoutes"
+	"headgate/vip/addr"
+	"headgate/vip/drain"
 )
 
 func (p *Process) openRoutes() error {
@@ -28,7 +32,7 @@ func (p *Process) openRoutes() error {
 	p.routes, err = noderoutes.New(noderoutes.Config{
 		File: p.paths.Routes, VIPs: vips, OtherEdgeHosts: p.edgeHosts, LowerPriority: p.reportNetworkFault, IsProxy: newProxyUserCheck(),
 		// A closure is needed, because p.services is still nil here.
-		ResetForwarded: func(abandoned map[netip.AddrPort]bool) { p.services.resetConnections(abandoned) },
+		ResetForwarded: func(abandoned map[netip.AddrPort]bool) { p.services.ResetConnections(abandoned) },
 		Log:            p.log.With("component", "routes"),
 	})
 	if err != nil {
@@ -104,7 +108,7 @@ func RemoveAll(c config.Config) (string, error) {
 		return "", fmt.Errorf("remove the addresses: %w", err)
 	}
 	count, routesErr := noderoutes.Remove()
-	servicesErr := removeServices(paths)
+	servicesErr := forwarder.Remove(paths)
 	if err := errors.Join(routesErr, servicesErr); err != nil {
 		return "", err
 	}
@@ -112,4 +116,16 @@ func RemoveAll(c config.Config) (string, error) {
 		return "", fmt.Errorf("remove the state file of the routes: %w", err)
 	}
 	return fmt.Sprintf("the addresses of the VIPs and the TCP and UDP services are removed\nroutes to pods removed: %d", count), nil
+}
+
+func removeAddresses(paths vipclient.Paths) error {
+	if _, err := os.Stat(paths.Dir); errors.Is(err, fs.ErrNotExist) {
+		return nil // no VIP process has run since the boot
+	}
+	draining, err := drain.New(drain.Config{StateFile: paths.FormerVIPs, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return err
+	}
+	defer draining.Close()
+	return errors.Join(addr.Cleanup(paths.Addresses), addr.Cleanup(paths.Loopback), draining.Clear(), drain.RemoveTunnel())
 }

@@ -74,8 +74,8 @@ func (p *Process) handler() http.Handler {
 	mux.HandleFunc("POST "+vipclient.PortCheckPath, p.servePortCheck)
 	mux.Handle(noderoutes.Path, p.routes)
 	if p.services != nil {
-		mux.Handle(forwarding.Path, p.services.server)
-		mux.HandleFunc("PUT "+vipclient.CredentialsPath, p.services.serveCredentials)
+		mux.Handle(forwarding.Path, p.services.Server)
+		mux.HandleFunc("PUT "+vipclient.CredentialsPath, p.services.ServeCredentials)
 	}
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)

@@ -57,8 +57,8 @@ func (p *Process) status() vipclient.Status {
 		s.Hook = p.floating.status()
 		s.Counts = p.transitionCounts.list()
 	}
-	s.Services = p.services.status(s)
-	s.ControlPlane = p.services.controlPlaneStatus()
+	s.Services = p.services.Status(s)
+	s.ControlPlane = p.services.ControlPlaneStatus()
 	s.Tunnel = p.rehash.status()
 	s.ConfigFaults = p.ConfigFaults
 	if keys := p.unappliedSettings.Load(); keys != nil {

@@ -37,7 +37,8 @@ var forbiddenImports = map[string]string{
 	"gateway/nginxconf": "gateway/compose gateway/claim gateway/snapshot",
 	"gateway/luastate":  "gateway/claim gateway/snapshot",
 	// The process that manages the virtual IPs must work without the main daemon and without Kubernetes.
-	"daemon/vipd": "daemon ops sync/reconcile sync/status sync/source",
+	"daemon/vipd":      "ops sync/reconcile sync/status sync/source",
+	"daemon/forwarder": "daemon ops sync/reconcile sync/status sync/source",
 	// The reconcile loop uses these packages only through interfaces that it defines itself.
 	"sync/reconcile": "sync/status sync/source sync/stream sync/backend api vip",
 	// Nearly every package depends on these three. If they imported internal/health, each new health condition would recompile everything.

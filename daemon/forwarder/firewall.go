@@ -1,4 +1,4 @@
-package vipd
+package forwarder
 
 import (
 	"slices"
@@ -29,7 +29,7 @@ type counters struct {
 }
 
 // The caller must hold s.mu.
-func (s *services) readCounters() {
+func (s *Services) readCounters() {
 	if s.rules == nil {
 		return
 	}
@@ -59,7 +59,7 @@ func (s *services) readCounters() {
 	s.counters.Store(next)
 }
 
-func (s *services) readDrops() []nat.Drops {
+func (s *Services) ReadDrops() []nat.Drops {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.readCounters()

@@ -1,4 +1,4 @@
-package vipd
+package forwarder
 
 import (
 	"cmp"
@@ -64,7 +64,7 @@ func findBlockedServices(state *serviceState, checker *nat.PathChecker, applyErr
 	return found
 }
 
-func (s *services) checkObstacles(ctx context.Context, state *serviceState, applyErr error) {
+func (s *Services) checkObstacles(ctx context.Context, state *serviceState, applyErr error) {
 	var defaultInterfaces []string
 	for _, route := range s.localNetwork.DefaultRoutes {
 		if route.To.Addr().Is4() {
@@ -78,8 +78,8 @@ func (s *services) checkObstacles(ctx context.Context, state *serviceState, appl
 		next.vips = append(next.vips, config.ControlPlaneVIP)
 	}
 	if !slices.Equal(old.vips, next.vips) {
-		if s.process.speaker != nil {
-			if err := s.process.speaker.SetImpeded(ctx, next.vips); err != nil {
+		if s.Speaker() != nil {
+			if err := s.Speaker().SetImpeded(ctx, next.vips); err != nil {
 				return // the next check tries again
 			}
 		}

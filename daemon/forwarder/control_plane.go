@@ -1,4 +1,4 @@
-package vipd
+package forwarder
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 // maxCredentialBytes leaves room for a large bundle of CAs.
 const maxCredentialBytes = 1 << 20
 
-func (s *services) applyControlPlane(ctx context.Context) {
+func (s *Services) applyControlPlane(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	updated := s.controlPlane.AddTo(*s.desired)
@@ -19,7 +19,7 @@ func (s *services) applyControlPlane(ctx context.Context) {
 	s.reconcile(ctx)
 }
 
-func (s *services) serveCredentials(w http.ResponseWriter, r *http.Request) {
+func (s *Services) ServeCredentials(w http.ResponseWriter, r *http.Request) {
 	if s.controlPlane == nil {
 		http.Error(w, "the VIP process was started without vip.controlPlane", http.StatusConflict)
 		return
@@ -34,7 +34,7 @@ func (s *services) serveCredentials(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-func (s *services) controlPlaneStatus() []vipclient.ControlPlaneEndpoint {
+func (s *Services) ControlPlaneStatus() []vipclient.ControlPlaneEndpoint {
 	if s == nil || s.controlPlane == nil {
 		return nil
 	}

@@ -1,15 +1,12 @@
-package vipd
+package forwarder
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 
 	"headgate/gateway/forward"
-	"headgate/group/gossip"
 	"headgate/vip/dsr"
 	"headgate/vip/nat"
 	"headgate/vip/pathprobe"
@@ -18,59 +15,24 @@ import (
 
 // openDSR sets up direct server return (DSR), in which this host passes packets unchanged to a Kubernetes node, and the node
 // responds directly to the client. In the names of this file, "direct" always means DSR.
-func (s *services) openDSR() {
-	p := s.process
+func (s *Services) openDSR() {
 	s.dupSupportErrors = map[bool]error{} // a cache for whyDSRIsImpossible
-	s.dsrManager = dsr.New(dsr.Config{
-		Host:       p.host,
-		PathProber: pathprobe.Prober{},
-		Members:    p.othersMetadata,
-		Probe:      p.probeLink,
-		Changed:    s.reapply,
-		Log:        s.log,
-		Flows:      func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k) },
-		Call: func(ctx context.Context, host string, request []byte) ([]byte, error) {
-			return p.members.gossip.Query(ctx, host, gossip.TopicDirectReturn, request)
-		},
-		MetadataChanged: func() {
-			if p.members != nil {
-				p.members.requestPublish()
-			}
-		},
-	})
-	if p.members != nil {
-		p.members.dsrManager = s.dsrManager
-	}
-}
-
-func (p *Process) othersMetadata() map[string]string {
-	metadataByHost := map[string]string{}
-	if p.members != nil {
-		for _, m := range p.members.gossip.Members() {
-			metadataByHost[m.Name] = string(m.Meta)
-		}
-	}
-	delete(metadataByHost, p.host)
-	return metadataByHost
-}
-
-func (p *Process) probeLink(ctx context.Context, iface string, a netip.Addr) (net.HardwareAddr, bool, error) {
-	if p.wire == nil {
-		return nil, false, errors.New("this VIP process manages no VIPs")
-	}
-	return p.wire.Probe(ctx, speaker.Address{IP: a, Interface: iface})
+	c := s.DirectReturn
+	c.Host, c.PathProber, c.Changed, c.Log = s.Host, pathprobe.Prober{}, s.reapply, s.log
+	c.Flows = func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k) }
+	s.DSR = dsr.New(c)
 }
 
 // inheritDSRPorts takes over the DSR ports that a previous process has left in the kernel, so that their connections continue.
-func (s *services) inheritDSRPorts() {
+func (s *Services) inheritDSRPorts() {
 	ports, err := s.rules.DirectPorts()
 	if err != nil {
 		s.log.Warn("cannot read the rules of direct server return; a failover may cut some of its connections", "err", err)
 	}
-	s.dsrManager.Inherit(ports)
+	s.DSR.Inherit(ports)
 }
 
-func (s *services) reapply(ctx context.Context) {
+func (s *Services) reapply(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.desired != nil {
@@ -79,11 +41,11 @@ func (s *services) reapply(ctx context.Context) {
 }
 
 // The caller must hold s.mu.
-func (s *services) chooseDSRServices(state *serviceState) {
+func (s *Services) chooseDSRServices(state *serviceState) {
 	// At this point, state.services holds the services as they have passed validation. Adapt is about to replace some of them. Keep the
 	// originals, so that the next update can recognize the unchanged services, and need not validate them again.
 	state.validated = maps.Clone(state.services)
-	pins := s.dsrManager.Adapt(state.services, func(service *forward.Service) dsr.NetworkAttachment {
+	pins := s.DSR.Adapt(state.services, func(service *forward.Service) dsr.NetworkAttachment {
 		return dsr.NetworkAttachment{
 			Interface: state.interfaces[service.Address.Addr()],
 			Obstacle:  s.whyDSRIsImpossible(state, service),
@@ -93,7 +55,7 @@ func (s *services) chooseDSRServices(state *serviceState) {
 	s.rules.SetPins(pins)
 }
 
-func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Service) string {
+func (s *Services) whyDSRIsImpossible(state *serviceState, service *forward.Service) string {
 	address := service.Address.Addr()
 	// DSR passes packets to a node with the nftables statement "dup", which needs a kernel module. Test for it once for each IP family.
 	isIPv4 := address.Is4()
@@ -101,10 +63,10 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 		s.dupSupportErrors[isIPv4] = nat.CheckDupSupport(address)
 	}
 	if err := s.dupSupportErrors[isIPv4]; err != nil {
-		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.process.host, err)
+		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.Host, err)
 	}
 	if vipName := state.vipOf[address]; vipName == "" { // The address is neither a configured VIP nor a usable address from a pool.
-		return fmt.Sprintf("edge host %s does not have the address as a VIP or a pool address: see 'headgate vip status' there", s.process.host)
+		return fmt.Sprintf("edge host %s does not have the address as a VIP or a pool address: see 'headgate vip status' there", s.Host)
 	}
 	subnets := s.localNetwork.Networks
 	serviceSubnetIndex := s.localNetwork.subnetIndexOf(address)
@@ -116,21 +78,21 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 			return fmt.Sprintf("the node %s is an edge host: run the pods on other nodes", node)
 		case nodeSubnetIndex < 0:
 			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts",
-				node, s.process.host)
+				node, s.Host)
 		case serviceSubnetIndex >= 0 && subnets[serviceSubnetIndex].Interface != subnets[nodeSubnetIndex].Interface:
 			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's replies would take another path: "+
 				"use an address in the network of the nodes",
-				s.process.host, node, subnets[nodeSubnetIndex].Interface, subnets[serviceSubnetIndex].Interface)
+				s.Host, node, subnets[nodeSubnetIndex].Interface, subnets[serviceSubnetIndex].Interface)
 		}
 	}
 	return ""
 }
 
-func (s *services) Verdicts() map[forward.Key]forward.Verdict { return s.dsrManager.Verdicts() }
+func (s *Services) Verdicts() map[forward.Key]forward.Verdict { return s.DSR.Verdicts() }
 
 // Addresses that have moved to another host are skipped, because the kernel's remaining entries for them are not this host's connections
 // any more.
-func (s *services) countDSRConnections(state *serviceState, statsByService map[forward.Key]forward.Stats) error {
+func (s *Services) countDSRConnections(state *serviceState, statsByService map[forward.Key]forward.Stats) error {
 	for key, service := range state.services {
 		if service.Direct == nil {
 			continue

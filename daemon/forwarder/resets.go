@@ -1,4 +1,4 @@
-package vipd
+package forwarder
 
 import (
 	"cmp"
@@ -11,10 +11,10 @@ import (
 	"headgate/vip/pathprobe"
 )
 
-// resetConnections ends the forwarded TCP connections to abandoned endpoints, which are removed pods on a dead node. Such a node cannot
-// close the connections, so the clients would hang. The function deletes each connection's tracking entry, and then prompts the client to
+// ResetConnections ends the forwarded TCP connections to abandoned endpoints, which are removed pods on a dead node. Such a node cannot
+// Close the connections, so the clients would hang. The function deletes each connection's tracking entry, and then prompts the client to
 // send a packet. That packet belongs to no known connection, so the client gets a reset.
-func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
+func (s *Services) ResetConnections(abandoned map[netip.AddrPort]bool) {
 	if s.appliedState.Load().countInKernel() == 0 {
 		return
 	}
@@ -46,7 +46,7 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 }
 
 // A replicated connection is left to its own host, which decides from its own probes whether the node is dead.
-func (s *services) forwardsHere(f conntrack.Flow) bool {
+func (s *Services) forwardsHere(f conntrack.Flow) bool {
 	_, ownsAddress := s.Owner(f.Service.Addr())
 	// An address that is not in vipOf belongs to this host alone.
 	return ownsAddress || s.appliedState.Load().vipOf[f.Service.Addr()] == ""

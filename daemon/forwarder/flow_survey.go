@@ -1,4 +1,4 @@
-package vipd
+package forwarder
 
 import (
 	"context"
@@ -18,7 +18,7 @@ type flowSurvey struct {
 	ports   portUsage
 }
 
-func (s *services) surveyFlows(ctx context.Context) error {
+func (s *Services) surveyFlows(ctx context.Context) error {
 	var survey flowSurvey
 	for ; ctx.Err() == nil; retry.Sleep(ctx, surveyInterval) {
 		var shortages []portShortage

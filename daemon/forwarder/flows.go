@@ -1,4 +1,4 @@
-package vipd
+package forwarder
 
 import (
 	"context"
@@ -23,7 +23,7 @@ import (
 // deletes the flows that no longer fit their service. It also supports the flow replicator, which copies flows to the other hosts so that
 // connections survive a failover. The exported methods implement conntracksync.Edge, the replicator's view of this process.
 
-func (s *services) maintainFlows(ctx context.Context) error {
+func (s *Services) maintainFlows(ctx context.Context) error {
 	const minPause = 100 * time.Millisecond // Pause between rounds, because each may scan all connections.
 	var replicating sync.WaitGroup
 	defer replicating.Wait()
@@ -34,7 +34,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 			return nil
 		case <-s.changed:
 		}
-		if s.flowReplicator != nil && s.appliedState.Load().countInKernel() > 0 {
+		if s.Replicator != nil && s.appliedState.Load().countInKernel() > 0 {
 			startReplicator()
 		}
 		servicesChanged, addressesChanged := s.hasStaleFlows.Swap(false), s.hasOtherAddresses.Swap(false)
@@ -65,7 +65,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 
 // A host tracks the datagrams that it sends or forwards to another host's address without NAT. Once it has the address, they bypass the
 // service.
-func (s *services) onAddressesChange(owned []speaker.Address) {
+func (s *Services) OnAddressesChange(owned []speaker.Address) {
 	if len(owned) == 0 {
 		return
 	}
@@ -89,10 +89,10 @@ func (l localAddresses) contains(ip netip.Addr) bool {
 	return l[ip]
 }
 
-func (s *services) runFlowReplicator(ctx context.Context) {
+func (s *Services) runFlowReplicator(ctx context.Context) {
 	for ctx.Err() == nil {
 		s.replicationError.Store("")
-		if err := s.flowReplicator.Run(ctx); err != nil {
+		if err := s.Replicator.Run(ctx); err != nil {
 			s.replicationError.Store(err.Error())
 		}
 		select {
@@ -102,7 +102,7 @@ func (s *services) runFlowReplicator(ctx context.Context) {
 	}
 }
 
-func (s *services) deleteFlows(isStale func(*serviceState, conntrack.Flow) bool, beforeDelete func(conntrack.Flow)) error {
+func (s *Services) deleteFlows(isStale func(*serviceState, conntrack.Flow) bool, beforeDelete func(conntrack.Flow)) error {
 	table, err := conntrack.Open()
 	if err != nil {
 		return err
@@ -233,28 +233,28 @@ func (ss *serviceState) countInKernel() (n int) {
 	return n
 }
 
-func (s *services) Members() map[string]netip.Addr {
+func (s *Services) Members() map[string]netip.Addr {
 	alive := map[string]netip.Addr{}
-	for _, m := range s.process.speaker.Status().Members {
-		if a := s.process.members.gossipIPOf(string(m.Host)); m.Alive && a.IsValid() {
+	for _, m := range s.Speaker().Status().Members {
+		if a := s.Group.AddressOf(string(m.Host)); m.Alive && a.IsValid() {
 			alive[string(m.Host)] = a
 		}
 	}
 	return alive
 }
 
-func (s *services) Addresses() []netip.Addr {
+func (s *Services) Addresses() []netip.Addr {
 	return slices.Collect(maps.Keys(s.appliedState.Load().vipOf))
 }
 
 // Owner returns the host that owns a shared address. servedHere is true if this host owns it, or has only just handed it over.
-func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
+func (s *Services) Owner(a netip.Addr) (host string, servedHere bool) {
 	const afterMove = 2 * time.Second // the time that the other machines on the network need to learn of the new owner
 	name := s.appliedState.Load().vipOf[a]
 	if name == "" {
 		return "", false
 	}
-	status := s.process.speaker.Status()
+	status := s.Speaker().Status()
 	for i := range status.VIPs {
 		if v := &status.VIPs[i]; v.Name == name {
 			gaveVIPUp := v.Reason == speaker.HandedOver || v.Reason == speaker.ProxyNotReady
@@ -265,11 +265,11 @@ func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 	return "", false
 }
 
-func (s *services) IgnoresCopy(f conntrack.Flow) bool {
+func (s *Services) IgnoresCopy(f conntrack.Flow) bool {
 	return s.appliedState.Load().ignoresCopy(f) || s.flowsBehind.contains(f.Key)
 }
 
-func (s *services) WithholdsCopy(key conntrack.Key) bool { return s.flowsBehind.contains(key) }
+func (s *Services) WithholdsCopy(key conntrack.Key) bool { return s.flowsBehind.contains(key) }
 
 // ignoresCopy reports whether this host would delete the copy, or is the flow's client. A client's own entry keeps copies out, but a
 // takeover deletes that entry for UDP. With the copy, both hosts would translate the flow, and the client would get no replies.
@@ -278,8 +278,8 @@ func (ss *serviceState) ignoresCopy(f conntrack.Flow) bool {
 	return f.Protocol == unix.IPPROTO_UDP && (ss.isStale(f) || slices.Contains(ss.ownAddresses, f.Client.Addr()))
 }
 
-func (s *services) flowsCopiedTo(host election.Host) bool {
-	return s.flowReplicator == nil || s.flowReplicator.HasCopiedTo(string(host))
+func (s *Services) FlowsCopiedTo(host election.Host) bool {
+	return s.Replicator == nil || s.Replicator.HasCopiedTo(string(host))
 }
 
-func (s *services) Keys() [][]byte { return s.process.members.keys.forLabel("flows") }
+func (s *Services) Keys() [][]byte { return s.Group.Keys() }

@@ -1,4 +1,4 @@
-package vipd
+package forwarder
 
 import (
 	"cmp"
@@ -21,7 +21,7 @@ import (
 //   - A setting of this host, an "obstacle", keeps the valid service from working (s.blocked).
 //   - A firewall drops its forwarded packets, which the kernel's counters reveal (s.counters).
 
-func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
+func (s *Services) Status(groupStatus vipclient.Status) *vipclient.Services {
 	if s == nil || s.appliedState.Load().desired.Empty() {
 		return nil
 	}
@@ -32,7 +32,7 @@ func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
 		Addresses: len(state.network.Pooled),
 		Totals:    counters.totals,
 		Flushes:   state.flushes,
-		Pinned:    s.dsrManager.PinCount(),
+		Pinned:    s.DSR.PinCount(),
 		Problems:  state.problems(),
 	}
 	addWarning := func(format string, args ...any) {
@@ -65,7 +65,7 @@ func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
 	}
 	for _, drop := range counters.firewalled {
 		text := drop.String()
-		if plane := s.process.config.VIP.ControlPlane; plane.Enabled() && plane.VIP().Is4() == drop.Family.Is4() {
+		if plane := s.Settings.VIP.ControlPlane; plane.Enabled() && plane.VIP().Is4() == drop.Family.Is4() {
 			text += ", including those to the control plane's VIP " + plane.VIP().String()
 		}
 		addOutage(health.ForwardingFirewalled, text)
@@ -77,10 +77,10 @@ func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
 			status.Conditions.Add(health.SourcePortsExhausted, "%s", shortage)
 		}
 	}
-	if s.flowReplicator == nil || status.InKernel == 0 {
+	if s.Replicator == nil || status.InKernel == 0 {
 		return status
 	}
-	status.Copies = s.flowReplicator.Status()
+	status.Copies = s.Replicator.Status()
 	if why, _ := s.replicationError.Load().(string); why != "" {
 		addWarning("connections are not copied, so a failover would cut some: %s", why)
 	}
@@ -88,7 +88,7 @@ func (s *services) status(groupStatus vipclient.Status) *vipclient.Services {
 		if h.Error != "" && groupStatus.LostAddress == "" {
 			addWarning("connections are not copied to %s, so a failover would cut some (%s): "+
 				"open TCP port %d there, and upgrade that host if it runs an older release",
-				h.Host, h.Error, s.flowReplicator.Listen.Port())
+				h.Host, h.Error, s.Replicator.Listen.Port())
 		}
 	}
 	return status
@@ -110,7 +110,7 @@ func (ss *serviceState) serviceProblems() []string {
 	return ofServices.problems()
 }
 
-func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
+func (s *Services) Stats() (map[forward.Key]forward.Stats, error) {
 	state := s.appliedState.Load()
 	statsByService := map[forward.Key]forward.Stats{}
 	if len(state.services) > 0 && state.err == nil {
@@ -123,7 +123,7 @@ func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
 			return nil, err
 		}
 	}
-	group := s.process.groupStatus()
+	group := s.GroupStatus()
 	errorByOccupiedAddress := map[string]error{}
 	for mac, addresses := range group.OccupiedAddresses() {
 		for _, a := range addresses {
@@ -142,7 +142,7 @@ func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
 	return statsByService, nil
 }
 
-func (s *services) blockedHere(state *serviceState, key forward.Key) error {
+func (s *Services) blockedHere(state *serviceState, key forward.Key) error {
 	obstacle, blocked := s.blocked.Load().services[key]
 	reason := obstacle.Message
 	service := state.services[key]
@@ -158,13 +158,13 @@ func (s *services) blockedHere(state *serviceState, key forward.Key) error {
 	if !blocked {
 		return nil
 	}
-	if owner, _ := s.Owner(key.Address.Addr()); owner != s.process.host {
+	if owner, _ := s.Owner(key.Address.Addr()); owner != s.Host {
 		return nil
 	}
 	return errors.New(reason)
 }
 
-func (s *services) countActive(state *serviceState, statsByService map[forward.Key]forward.Stats) error {
+func (s *Services) countActive(state *serviceState, statsByService map[forward.Key]forward.Stats) error {
 	table, err := conntrack.Open()
 	if err != nil {
 		return err
@@ -190,7 +190,7 @@ func (s *services) countActive(state *serviceState, statsByService map[forward.K
 }
 
 // isReplicatedFlow reports whether a conntrack entry for a VIP is only the copy of another host's connection.
-func (s *services) isReplicatedFlow(state *serviceState, flow conntrack.Flow) bool {
+func (s *Services) isReplicatedFlow(state *serviceState, flow conntrack.Flow) bool {
 	vip := flow.Service.Addr()
 	// With BGP, a router can send this host a real connection for a VIP that another host owns, so ownership alone proves nothing. But hosts
 	// copy only the flows that another host could take over (Movable). Any other flow must be this host's own.
@@ -200,8 +200,8 @@ func (s *services) isReplicatedFlow(state *serviceState, flow conntrack.Flow) bo
 	// If all hosts announce the address (ECMP), each uses its own range of NAT source ports. The port then shows which host has the
 	// connection.
 	if s.isECMP(vip) {
-		return s.process.rehash.ownerOfPort(flow.Source.Port()) != s.process.host
+		return s.Group.HomeOfPort(flow.Source.Port()) != s.Host
 	}
 	owner, _ := s.Owner(vip)
-	return owner != s.process.host
+	return owner != s.Host
 }

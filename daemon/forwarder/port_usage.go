@@ -1,4 +1,4 @@
-package vipd
+package forwarder
 
 import (
 	"cmp"

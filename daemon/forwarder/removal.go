@@ -1,33 +1,18 @@
-package vipd
+package forwarder
 
 import (
 	"errors"
-	"io/fs"
-	"log/slog"
 	"net"
 	"os"
 
 	"headgate/api/vipclient"
 	"headgate/internal/statefile"
-	"headgate/vip/addr"
 	"headgate/vip/conntrack"
-	"headgate/vip/drain"
 	"headgate/vip/nat"
 )
 
-func removeAddresses(paths vipclient.Paths) error {
-	if _, err := os.Stat(paths.Dir); errors.Is(err, fs.ErrNotExist) {
-		return nil // no VIP process has run since the boot
-	}
-	draining, err := drain.New(drain.Config{StateFile: paths.FormerVIPs, Log: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		return err
-	}
-	defer draining.Close()
-	return errors.Join(addr.Cleanup(paths.Addresses), addr.Cleanup(paths.Loopback), draining.Clear(), drain.RemoveTunnel())
-}
-
-func removeServices(paths vipclient.Paths) error {
+// Remove deletes the rules, the connections and the state files of all services. No VIP process may be running.
+func Remove(paths vipclient.Paths) error {
 	_, servicesErr := os.Stat(paths.Services)
 	_, settingsErr := os.Stat(paths.KernelSettings)
 	if servicesErr != nil && settingsErr != nil {

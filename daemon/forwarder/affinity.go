@@ -1,4 +1,4 @@
-package vipd
+package forwarder
 
 import (
 	"errors"
@@ -19,7 +19,7 @@ import (
 
 // Bindings returns the bindings of the addresses that this host serves. The package conntracksync copies them to the other hosts, so that
 // clients keep their pods after a failover.
-func (s *services) Bindings() (all []conntrack.Flow, errs error) {
+func (s *Services) Bindings() (all []conntrack.Flow, errs error) {
 	state := s.appliedState.Load()
 	for key, service := range state.services {
 		if !nat.HasAffinity(service) {
@@ -56,7 +56,7 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 }
 
 // Bind stores the bindings that another host has sent. Each key names a client and a service, and its value is the pod.
-func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
+func (s *Services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 	state := s.appliedState.Load()
 	rebindingsByService := map[*forward.Service][]nat.Rebinding{}
 	for key, peer := range peers {
@@ -81,7 +81,7 @@ func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 }
 
 // rebind holds the lock, so that no client is bound to a pod that is being removed concurrently.
-func (s *services) rebind(key forward.Key, list []nat.Rebinding) error {
+func (s *Services) rebind(key forward.Key, list []nat.Rebinding) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if service := s.appliedState.Load().services[key]; nat.HasAffinity(service) {

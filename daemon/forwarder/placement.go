@@ -1,4 +1,4 @@
-package vipd
+package forwarder
 
 import (
 	"cmp"
@@ -151,10 +151,52 @@ func newPlacement(c config.Config, bgpPlan bgpconfig.Plan, host hostNetwork, int
 	return p
 }
 
+// ConfiguredVIPs returns the VIPs of headgate.yaml.
+func ConfiguredVIPs(c config.Config) (vips []speaker.VIP) {
+	plan := c.BGPPlan()
+	for _, configured := range c.VIP.All() {
+		// The VIP of the Kubernetes API is Independent: it works without nginx and the cluster, so their health does not affect its owner.
+		v := speaker.VIP{
+			Name: configured.Name, Priority: uint8(configured.Priority), NoPreempt: configured.NoPreempt,
+			PreemptDelay: time.Duration(configured.PreemptDelay), Mode: modeOf(configured.Mode(plan)), Independent: c.VIP.IsControlPlane(configured),
+		}
+		for _, text := range configured.Addresses {
+			if prefix, err := config.ParseVIP(text); err == nil { // validated before
+				v.Addresses = append(v.Addresses, speaker.Address{IP: prefix.Addr(), Bits: prefix.Bits(), Interface: configured.Interface})
+			}
+		}
+		vips = append(vips, v)
+	}
+	return vips
+}
+
+func modeOf(m bgpconfig.Mode) speaker.Mode {
+	switch m {
+	case bgpconfig.Owner:
+		return speaker.ByOwner
+	case bgpconfig.All:
+		return speaker.ByAll
+	default:
+		return speaker.ByARP
+	}
+}
+
+// InterfacesOf returns the interfaces on which the VIPs are announced by ARP or NDP.
+func InterfacesOf(groups []speaker.VIP) (names []string) {
+	for _, g := range groups {
+		for _, a := range g.Addresses {
+			if !g.Mode.BGP() && !slices.Contains(names, a.Interface) {
+				names = append(names, a.Interface)
+			}
+		}
+	}
+	return names
+}
+
 // A VIP with a prefix length, such as 192.0.2.10/24, connects this host to that subnet.
 func (p *placement) addConfiguredVIPs(c config.Config, host hostNetwork) (vipSubnets []reach.Network) {
 	ownSubnets := host.Networks
-	for _, v := range configuredVIPs(c) {
+	for _, v := range ConfiguredVIPs(c) {
 		for _, a := range v.Addresses {
 			p.network.VIPs = append(p.network.VIPs, a.IP)
 			p.vipOf[a.IP] = v.Name
