@@ -2,7 +2,6 @@ package resources
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 
 	"github.com/prometheus/procfs"
@@ -10,6 +9,7 @@ import (
 
 	"headgate/config"
 	"headgate/gateway/model"
+	"headgate/internal/process"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -26,8 +26,8 @@ type sample struct {
 
 // readSysctl returns the numbers in a file below /proc/sys. They are zero if the file is missing, as it is for a module that is not loaded.
 func readSysctl(proc, name string) (numbers [3]int64) {
-	if text, err := os.ReadFile(filepath.Join(proc, "sys", name)); err == nil {
-		_, _ = fmt.Sscan(string(text), &numbers[0], &numbers[1], &numbers[2]) // most files have fewer than three numbers
+	if text, err := process.FS(proc).Sysctl(name); err == nil {
+		_, _ = fmt.Sscan(text, &numbers[0], &numbers[1], &numbers[2]) // most files have fewer than three numbers
 	}
 	return numbers
 }

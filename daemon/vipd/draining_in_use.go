@@ -2,12 +2,8 @@ package vipd
 
 import (
 	"context"
-	"errors"
-	"io"
-	"io/fs"
 	"maps"
 	"net/netip"
-	"os"
 	"time"
 
 	"headgate/internal/process"
@@ -66,39 +62,20 @@ func (d *drainer) extensibleAddresses() map[netip.Addr]string {
 	return vipOf
 }
 
-func readVIPsInUse(vipOf map[netip.Addr]string) ([]string, error) {
-	var tables []io.Reader
-	for _, name := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		table, err := os.Open(name)
-		if errors.Is(err, fs.ErrNotExist) && len(tables) > 0 { // IPv6 is off.
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		defer func() { _ = table.Close() }() // nothing was written
-		tables = append(tables, table)
-	}
-	return findVIPsInUse(io.MultiReader(tables...), vipOf), nil
-}
-
-func findVIPsInUse(sockets io.Reader, vipOf map[netip.Addr]string) (inUse []string) {
+func readVIPsInUse(vipOf map[netip.Addr]string) (inUse []string, err error) {
 	remaining := maps.Clone(vipOf)
-	for s := range process.ScanSockets(sockets) {
+	err = process.VisitTCPSockets(func(s process.Socket) bool {
 		realtime.Yield()
 		local := s.Local.Addr().Unmap()
 		vip, isKept := remaining[local]
 		isClosed := s.Inode == 0 // No process has the socket any more, as in TIME_WAIT.
 		// The host's own programs reach a kept address on the loopback, so their new connections would keep it forever.
 		isFromThisHost := s.Remote.Addr().Unmap() == local
-		if !isKept || isClosed || isFromThisHost || s.State == process.TCPListen {
-			continue
+		if isKept && !isClosed && !isFromThisHost && s.State != process.TCPListen {
+			inUse = append(inUse, vip)
+			maps.DeleteFunc(remaining, func(_ netip.Addr, name string) bool { return name == vip })
 		}
-		inUse = append(inUse, vip)
-		maps.DeleteFunc(remaining, func(_ netip.Addr, name string) bool { return name == vip })
-		if len(remaining) == 0 {
-			break
-		}
-	}
-	return inUse
+		return len(remaining) > 0
+	})
+	return inUse, err
 }

@@ -1,4 +1,4 @@
-// Package process reads processes and their sockets from /proc. It uses prometheus/procfs, except where a comment says why not.
+// Package process reads processes, sockets and sysctls from /proc. It uses prometheus/procfs, except where a comment says why not.
 //
 // A process can exit at any time, and a systemd unit with ProtectProc=invisible cannot see the processes of other users. Both are
 // normal, so methods that return no error return the zero value if they cannot read the process.

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -74,6 +75,24 @@ const (
 	TCPListen      = "0A"
 	UDPUnconnected = "07" // accepts packets from any sender
 )
+
+// VisitTCPSockets calls visit for the sockets of both IP families in this network namespace, until it returns false.
+func VisitTCPSockets(visit func(Socket) bool) error {
+	ipv4, err := os.Open("/proc/net/tcp")
+	if err != nil {
+		return fmt.Errorf("list TCP sockets: %w", err)
+	}
+	defer func() { _ = ipv4.Close() }() // nothing was written
+	var tables io.Reader = ipv4
+	if ipv6, err := os.Open("/proc/net/tcp6"); err == nil {
+		defer func() { _ = ipv6.Close() }()
+		tables = io.MultiReader(ipv4, ipv6)
+	} else if !errors.Is(err, os.ErrNotExist) { // The file is missing if IPv6 is off.
+		return fmt.Errorf("list TCP sockets: %w", err)
+	}
+	ScanSockets(tables)(visit)
+	return nil
+}
 
 // ScanSockets reads a table such as /proc/net/tcp or /proc/net/udp6 line by line, and skips lines that it cannot parse.
 // It does not use the library procfs, which would keep all sockets of a busy host in memory at once.

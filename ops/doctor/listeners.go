@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -123,10 +122,9 @@ func ipv4BytesOrZero(a netip.Addr) [4]byte {
 // inherits the daemon's privileges. With proxy.mode external, systemd starts nginx, so this user's lack of privileges is only a warning.
 func (r *checker) checkPrivilegedPorts(addresses []netip.AddrPort) {
 	firstUnprivileged := 1024
-	if text, err := os.ReadFile(r.systemPath("/proc/sys/net/ipv4/ip_unprivileged_port_start")); err == nil {
-		if n, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
-			firstUnprivileged = n
-		}
+	text, _ := r.procFS().Sysctl("net/ipv4/ip_unprivileged_port_start") // Without the setting, the default applies.
+	if n, err := strconv.Atoi(text); err == nil {
+		firstUnprivileged = n
 	}
 	var privileged []string
 	for _, address := range addresses {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"os"
 	"path/filepath"
-	"strings"
 )
 
 // checkRedirects warns if an ICMP redirect from a booting node could override this host's routes to pods. While a node boots, it can
@@ -41,8 +40,8 @@ func (r *checker) checkRedirects(context.Context) {
 // The sysctls of the interface and of "all" are combined as the kernel does; see its Documentation/networking/ip-sysctl.rst.
 func (r *checker) acceptsRedirects(family, iface string) bool {
 	isOn := func(scope, setting string) bool {
-		text, err := os.ReadFile(r.systemPath(filepath.Join("/proc/sys/net", family, "conf", scope, setting)))
-		return err == nil && strings.TrimSpace(string(text)) != "0"
+		value, err := r.procFS().Sysctl(filepath.Join("net", family, "conf", scope, setting))
+		return err == nil && value != "0"
 	}
 	forInterface := isOn(iface, "accept_redirects")
 	forAll := isOn("all", "accept_redirects")

@@ -77,21 +77,13 @@ func (r *checker) readSockets(state, ipv4Table, ipv6Table string) ([]ownedSocket
 // CountEstablished counts the established TCP connections of this network namespace for whose local address wanted returns true.
 func CountEstablished(wanted func(local netip.AddrPort) bool) (int, error) {
 	n := 0
-	for _, name := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		text, err := os.ReadFile(name)
-		if errors.Is(err, os.ErrNotExist) && name == "/proc/net/tcp6" {
-			continue // no IPv6
+	err := process.VisitTCPSockets(func(s process.Socket) bool {
+		if s.State == process.TCPEstablished && wanted(netip.AddrPortFrom(s.Local.Addr().Unmap(), s.Local.Port())) {
+			n++
 		}
-		if err != nil {
-			return 0, fmt.Errorf("read the connections: %w", err)
-		}
-		for _, s := range parseSockets(string(text), process.TCPEstablished) {
-			if wanted(netip.AddrPortFrom(s.address.Addr().Unmap(), s.address.Port())) {
-				n++
-			}
-		}
-	}
-	return n, nil
+		return true
+	})
+	return n, err
 }
 
 func (r *checker) pidsBySocket() map[uint64][]int {

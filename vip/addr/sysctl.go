@@ -5,13 +5,12 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
 	"headgate/internal/lazyregexp"
+	"headgate/internal/process"
 )
 
 // Sysctl is the result of checking one kernel setting that virtual IP addresses (VIPs) depend on.
@@ -56,7 +55,7 @@ func EnsureSysctls(iface string) ([]Sysctl, error) {
 	if !interfaceNamePattern.MatchString(iface) || iface == "." || iface == ".." {
 		return nil, fmt.Errorf("interface %q: a name has 1 to 15 characters, without spaces, slashes and colons", iface)
 	}
-	if _, err := os.Stat(sysctlFile("net/ipv4/conf/" + iface)); errors.Is(err, fs.ErrNotExist) {
+	if _, err := process.Host.Sysctl("net/ipv4/conf/" + iface + "/forwarding"); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("interface %s: %w", iface, ErrNoLink)
 	}
 	var all []Sysctl
@@ -156,7 +155,7 @@ func (r sysctlRule) enforce() (_ Sysctl, exists bool) {
 	if slices.Contains(r.acceptable, have) {
 		return result, true
 	}
-	result.Err = os.WriteFile(sysctlFile(r.path), []byte(r.want), 0o644)
+	result.Err = process.Host.SetSysctl(r.path, r.want)
 	if result.Err != nil {
 		return result, true
 	}
@@ -183,18 +182,16 @@ func (r sysctlRule) effectiveValue() (string, error) {
 }
 
 func readNumber(path string) (int, error) {
-	text, err := os.ReadFile(sysctlFile(path))
+	text, err := process.Host.Sysctl(path)
 	if err != nil {
 		return 0, err
 	}
-	number, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	number, err := strconv.Atoi(text)
 	if err != nil {
-		return 0, fmt.Errorf("%s: %w", sysctlFile(path), err)
+		return 0, fmt.Errorf("%s: %w", sysctlKey(path), err)
 	}
 	return number, nil
 }
-
-func sysctlFile(path string) string { return filepath.Join("/proc/sys", path) }
 
 func sysctlCommand(path, value string) string { return "sysctl -w " + sysctlKey(path) + "=" + value }
 

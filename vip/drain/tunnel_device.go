@@ -7,12 +7,12 @@ import (
 	"io/fs"
 	"net"
 	"net/netip"
-	"os"
 
 	rawnetlink "github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/process"
 	"headgate/vip/tcfilter"
 )
 
@@ -104,7 +104,7 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 	}
 	var errs []error
 	for key, value := range settings {
-		err := os.WriteFile("/proc/sys/net/"+fmt.Sprintf(key, TunnelName), []byte(value), 0o644)
+		err := process.Host.SetSysctl("net/"+fmt.Sprintf(key, TunnelName), value)
 		// Ignore sysctls that this kernel does not have.
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
@@ -131,8 +131,8 @@ func dropUnverified(index int) error {
 
 func deviceIntact(index int) bool {
 	link, err := netlink.LinkByIndex(index)
-	filter, _ := os.ReadFile("/proc/sys/net/ipv4/conf/" + TunnelName + "/rp_filter") // udev may overwrite it on a new interface
-	return err == nil && link.Attrs().Flags&net.FlagUp != 0 && string(filter) == "2\n"
+	filter, _ := process.Host.Sysctl("net/ipv4/conf/" + TunnelName + "/rp_filter") // udev may overwrite it on a new interface
+	return err == nil && link.Attrs().Flags&net.FlagUp != 0 && filter == "2"
 }
 
 func removeDevice() error {

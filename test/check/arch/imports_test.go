@@ -72,7 +72,7 @@ var allowedImporters = map[string]string{
 	"github.com/fluxcd/pkg/envsubst":      "migrate/gitops",
 	"github.com/go-jose/go-jose":          "gateway/jwk",
 	"github.com/go-viper/mapstructure":    "config",
-	"github.com/google/nftables":          "vip/drain vip/nat",
+	"github.com/google/nftables":          "vip/drain vip/nat vip/nft",
 	"github.com/google/renameio":          "internal/statefile",
 	"github.com/hashicorp/memberlist":     "group/gossip",
 	"github.com/mdlayher":                 "sync/backend vip",
