@@ -86,8 +86,7 @@ func (s *Services) Status(groupStatus vipclient.Status) *vipclient.Services {
 	}
 	for _, h := range status.Copies.Hosts {
 		if h.Error != "" && groupStatus.LostAddress == "" {
-			addWarning("connections are not copied to %s, so a failover would cut some (%s): "+
-				"open TCP port %d there, and upgrade that host if it runs an older release",
+			addWarning("connections are not copied to %s, so a failover would cut some (%s): open TCP port %d there",
 				h.Host, h.Error, s.Replicator.Listen.Port())
 		}
 	}

@@ -58,8 +58,7 @@ func (g *classGuard) observe(ctx context.Context, state luapush.State) (isWaitin
 	}
 	g.mu.Lock()
 	before := len(g.unconfirmed)
-	isOlderRelease := state.Classes == nil
-	maps.DeleteFunc(g.unconfirmed, func(a netip.Addr, class string) bool { return isOlderRelease || state.Classes[a] == class })
+	maps.DeleteFunc(g.unconfirmed, func(a netip.Addr, class string) bool { return state.Classes[a] == class })
 	g.hasState = true
 	left := len(g.unconfirmed)
 	g.mu.Unlock()

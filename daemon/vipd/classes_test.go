@@ -22,7 +22,7 @@ func TestTheAddressOfAClassWaitsForTheProxy(t *testing.T) {
 		"nginx has no routes yet":   {states: []string{`{"revision": 0}`}, wantWithheld: true},
 		"nginx lacks the class":     {states: []string{`{"revision": 1, "classes": {}}`}, wantWithheld: true, wantProblem: true},
 		"nginx learns the class":    {states: []string{`{"revision": 1, "classes": {}}`, known}},
-		"nginx is of release 0.7":   {states: []string{`{"revision": 1}`}},
+		"nginx reports no classes":  {states: []string{`{"revision": 1}`}, wantWithheld: true, wantProblem: true},
 		"the class is then renamed": {states: []string{known, strings.Replace(known, "public", "www", 1)}},
 		"nginx has another class there": {
 			states: []string{strings.Replace(known, "public", "internal", 1)}, wantWithheld: true, wantProblem: true,

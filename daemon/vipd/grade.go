@@ -50,7 +50,7 @@ func (p *Process) newGrader() *grader {
 }
 
 // setNetwork records why most Kubernetes nodes are unreachable, or clears that fault with "". The daemon sends this fault separately from
-// its reports, together with the IP routes to pods. A daemon of an older release sends only this fault, and no reports.
+// its reports, together with the IP routes to pods.
 func (g *grader) setNetwork(ctx context.Context, why string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -93,7 +93,7 @@ func (g *grader) run(ctx context.Context) error {
 		case ctx.Err() != nil:
 		case err == nil:
 			g.setReport(ctx, history.recordResponse(now, report))
-			// Avoid a busy loop if the daemon returns without waiting, because it is stopping or is of an older release.
+			// Avoid a busy loop if the daemon returns without waiting, as it does while it stops.
 			if report.Equal(known) && now.Sub(requestedAt) < slowRetry {
 				pause = slowRetry
 			}

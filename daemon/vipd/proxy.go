@@ -42,9 +42,7 @@ type proxyCheck struct {
 	// onState gets each state before the health that results from it is sent. While it returns true, the state is polled more often.
 	onState func(ctx context.Context, state luapush.State) bool
 
-	workerPIDs       []int  // the PIDs of nginx's workers, from the last poll
-	luaBuild         string // the version of nginx's Lua code, from the last poll
-	buildWithoutEcho string // a value of luaBuild that has proved too old to support echoes
+	workerPIDs []int // the PIDs of nginx's workers, from the last poll
 	// workersChanged is set if the last poll found different workers. More may be starting, so the state must be polled again soon.
 	workersChanged bool
 	awaitsChange   bool // the last result of onState
@@ -213,7 +211,6 @@ func (check *proxyCheck) evaluate(result pollResult) speaker.Health {
 	}
 	before := check.workerPIDs // nil at the first poll
 	check.workerPIDs = nil
-	check.luaBuild = result.state.LuaBuild
 	for _, w := range result.state.Workers {
 		check.workerPIDs = append(check.workerPIDs, w.PID)
 	}

@@ -2,12 +2,10 @@ package vipd
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"time"
 
 	"headgate/internal/tick"
-	"headgate/sync/nginx/luapush"
 )
 
 // Without echoes, the check polls every statePollInterval (30 ms). With echoes, it alternates between one poll and a session of echoes,
@@ -45,21 +43,20 @@ type echoSession struct {
 
 // The caller must call end on the result, which is nil if no session was started.
 func (check *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
-	echoesAreDisabled := check.dialEcho == nil
-	if echoesAreDisabled || check.buildWithoutEcho == check.luaBuild {
+	if echoesAreDisabled := check.dialEcho == nil; echoesAreDisabled {
 		return nil
 	}
 	conn, err := check.dialEcho(ctx)
 	if err != nil {
 		return nil // The next poll will report the cause.
 	}
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	session := &echoSession{conn: conn, ended: make(chan struct{})}
 	session.unanswered.Store(true) // Opening the connection counts as the first echo.
 	go func() {
-		cause := session.readReplies()
-		stop(cause)
+		session.readReplies()
+		stop()
 	}()
 	sentAt := time.Now()
 	// Regular polls are aligned to the clock, for example at 12:00:05 and 12:00:10. The echo that is sent at that moment is the session's
@@ -78,7 +75,7 @@ func (check *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 		switch {
 		case unanswered && now.Sub(sentAt) < replyTimeout:
 		case unanswered || check.streamProcess.lost() || check.veto() != "":
-			stop(nil)
+			stop()
 		default:
 			sentAt = now
 			// If a poll is due, end the session only after the reply, so that a hang cannot go unnoticed in between. A poll is also due if
@@ -89,20 +86,17 @@ func (check *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 			_ = conn.Ping() // readReplies notices a broken connection.
 		}
 	})
-	if errors.Is(context.Cause(ctx), luapush.ErrNoEcho) {
-		check.buildWithoutEcho = check.luaBuild
-	}
 	return session
 }
 
-func (session *echoSession) readReplies() error {
+func (session *echoSession) readReplies() {
 	defer close(session.ended)
 	for {
 		err := session.conn.AwaitReply()
 		last := session.endAfterReply.Load() // Read this first. After the next line, the timer may send another echo and set it for that one.
 		session.unanswered.Store(false)
 		if err != nil || last {
-			return err
+			return
 		}
 	}
 }

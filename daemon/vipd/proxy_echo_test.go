@@ -50,7 +50,6 @@ func (w *fakeWorker) AwaitReply() error {
 // newEchoCheck returns a health check that sends echoes to w. Its ticker uses the fake clock of synctest.
 func newEchoCheck(w *fakeWorker) *proxyCheck {
 	p := newTestProxyCheck(&fakeProxy{state: healthyProxyState()}, hung)
-	p.luaBuild = "build"
 	p.dialEcho = w.open
 	p.every = func(ctx context.Context, period time.Duration, f func()) error {
 		for {
@@ -98,24 +97,6 @@ func TestWhenAnEchoSessionEnds(t *testing.T) {
 			})
 		})
 	}
-}
-
-// A build of the Lua code that does not support echoes gets no more of them until nginx loads another build.
-func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newEchoCheck(&fakeWorker{finalErr: luapush.ErrNoEcho})
-		p.runEchoSession(t.Context()).end()
-		second := p.runEchoSession(t.Context())
-		if second != nil {
-			t.Error("the same build is asked again")
-		}
-		p.luaBuild = "newer"
-		session := p.runEchoSession(t.Context())
-		session.end()
-		if session == nil {
-			t.Error("a newer build is not asked")
-		}
-	})
 }
 
 // The worker that gets the echoes hangs after its third response, at 100 ms. A poll follows, to which any worker may respond. If one does,

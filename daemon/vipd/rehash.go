@@ -201,7 +201,7 @@ func (r *rehash) status() *drain.TunnelStatus {
 	return r.tunnel.Status()
 }
 
-// problems describes the tunnel's faults. It ignores unreachable hosts that serve no BGP address, such as hosts of an older release.
+// problems describes the tunnel's faults. It ignores unreachable hosts that serve no BGP address.
 func (r *rehash) problems() (list []string) {
 	s := r.status()
 	if s == nil {

@@ -137,8 +137,8 @@ func (d *Drainer) adoptKernelState() error {
 		if !keepsVIPs {
 			continue
 		}
-		// Rewrite the table, because an older release may have written it without the rules for packet copies. A host that keeps VIPs needs
-		// those rules: another host may process a packet, and still send a marked copy of it here (see Ring.Copies).
+		// Rewrite the table, because a firewall may have flushed it while no process ran. A host that keeps VIPs needs
+		// its rules: another host may process a packet, and still send a marked copy of it here (see Ring.Copies).
 		if err := d.rewriteTable(fam, d.activeTargets(fam)); err != nil {
 			d.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}

@@ -146,47 +146,44 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 	})
 }
 
-// A reused client port must also work if the other host runs an older release, which does not recognize copies and resets unknown
-// connections.
-//
-// The VIP moves from a host with the current release to a host with the older release, and back again. The test imitates the older
-// release by never using that host's Drainer.
-func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
+// A reused client port must also work if the other host does not recognize copies, and resets unknown connections, as a second owner does.
+// The test never uses that host's Drainer.
+func TestAFlowFromAPortThatWasUsedBeforeWithoutCopies(t *testing.T) {
 	const clientPort, newFlowCount = 40_000, 200
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		currentRelease, olderRelease := l.oldOwner, l.newOwner
-		olderReleaseIP := n.newOwner.Addr()
-		currentRelease.startServer()
-		olderRelease.startServer()
-		currentRelease.addVIP(n.vip)
+		withRules, withoutRules := l.oldOwner, l.newOwner
+		withoutRulesIP := n.newOwner.Addr()
+		withRules.startServer()
+		withoutRules.startServer()
+		withRules.addVIP(n.vip)
 		l.leaveTimeWait(clientPort)
-		// Move the VIP to the older release, and connect to that host from the same client port.
-		olderRelease.addVIP(n.vip)
-		olderRelease.announce(n.vip)
-		currentRelease.keepVIP(drainTime)
-		currentRelease.removeVIP(n.vip)
+		// Move the VIP to the other host, and connect to that host from the same client port.
+		withoutRules.addVIP(n.vip)
+		withoutRules.announce(n.vip)
+		withRules.keepVIP(drainTime)
+		withRules.removeVIP(n.vip)
 		reusedFlow := l.dialWhenPortIsFree(clientPort)
-		// Move the VIP back, without allowing copies. The older release keeps the VIP by simply adding it to its loopback.
-		currentRelease.mustDo(func() error {
-			return currentRelease.drainer.ForwardInRing([]netip.Addr{n.vip}, olderReleaseIP, drain.Ring{TakeoverID: 1}, time.Now().Add(drainTime))
+		// Move the VIP back, without allowing copies. The other host keeps the VIP by simply adding it to its loopback.
+		withRules.mustDo(func() error {
+			return withRules.drainer.ForwardInRing([]netip.Addr{n.vip}, withoutRulesIP, drain.Ring{TakeoverID: 1}, time.Now().Add(drainTime))
 		})
-		currentRelease.addVIP(n.vip)
-		currentRelease.announce(n.vip)
-		olderRelease.AddAddress(t, "lo", netip.PrefixFrom(n.vip, n.vip.BitLen()))
-		olderRelease.removeVIP(n.vip)
-		if reusedFlow.server != olderRelease.name || !reusedFlow.isAlive(waitTimeout) {
+		withRules.addVIP(n.vip)
+		withRules.announce(n.vip)
+		withoutRules.AddAddress(t, "lo", netip.PrefixFrom(n.vip, n.vip.BitLen()))
+		withoutRules.removeVIP(n.vip)
+		if reusedFlow.server != withoutRules.name || !reusedFlow.isAlive(waitTimeout) {
 			t.Errorf("the connection to %s is cut", reusedFlow.server)
 		}
 		for _, f := range l.openFlows(newFlowCount) {
-			if f.server != currentRelease.name || !f.isAlive(waitTimeout) {
+			if f.server != withRules.name || !f.isAlive(waitTimeout) {
 				t.Fatalf("a new connection to %s is cut", f.server)
 			}
 		}
 		// The owner must handle a whole new connection by itself, including its closing packets.
-		forwardedBefore := currentRelease.forwardedPackets()
+		forwardedBefore := withRules.forwardedPackets()
 		l.leaveTimeWait(0)
-		if currentRelease.forwardedPackets() != forwardedBefore {
+		if withRules.forwardedPackets() != forwardedBefore {
 			t.Error("packets of a new connection were forwarded")
 		}
 	})
@@ -332,56 +329,6 @@ func TestHandshakesWithCookies(t *testing.T) {
 			}
 		}
 	})
-}
-
-// A new Drainer must adopt the nftables table that an older release has left, although that table has another format. A later move of the
-// VIP must then work as usual.
-func TestATableOfAnEarlierVersion(t *testing.T) {
-	bothFamilies(t, func(t *testing.T, n network) {
-		l := newLab(t, n)
-		l.oldOwner.startServer()
-		l.newOwner.startServer()
-		l.newOwner.mustDo(func() error { return writeOldFormatTable(n, l.newOwner.Link(t, iface).Attrs().Index) })
-		l.newOwner.drainer.Close()
-		l.newOwner.drainer = l.newOwner.newDrainer()
-		l.newOwner.mustDo(l.newOwner.drainer.Sweep)
-		status := l.newOwner.drainer.Status()
-		if len(status) != 1 || status[0].VIP != n.vip || status[0].To != n.oldOwner.Addr() {
-			t.Fatalf("adopted %+v", status)
-		}
-		l.oldOwner.addVIP(n.vip)
-		before := l.openFlows(5)
-		l.moveVIP(l.oldOwner, l.newOwner, n.oldOwner.Addr())
-		if got := countAlive(before, waitTimeout); got != len(before) {
-			t.Errorf("%d of %d flows live", got, len(before))
-		}
-	})
-}
-
-// writeOldFormatTable writes the nftables map of an older release. It maps the VIP to just two values: the old owner's address, and the
-// index of the interface that leads there.
-func writeOldFormatTable(n network, linkIndex int) error {
-	conn, err := nftables.New()
-	if err != nil {
-		return err
-	}
-	keyType := nftables.TypeIPAddr
-	if n.vip.Is6() {
-		keyType = nftables.TypeIP6Addr
-	}
-	valueType, err := nftables.ConcatSetType(keyType, nftables.TypeIFIndex)
-	if err != nil {
-		return err
-	}
-	owners := &nftables.Set{
-		Table: conn.AddTable(&nftables.Table{Family: n.tableFamily, Name: "headgate_flows"}), Name: "old_owner",
-		IsMap: true, HasTimeout: true, KeyType: keyType, DataType: valueType,
-	}
-	target := binary.NativeEndian.AppendUint32(n.oldOwner.Addr().AsSlice(), uint32(linkIndex))
-	if err := conn.AddSet(owners, []nftables.SetElement{{Key: n.vip.AsSlice(), Val: target, Timeout: drainTime}}); err != nil {
-		return err
-	}
-	return conn.Flush()
 }
 
 const flagRST = 0x04

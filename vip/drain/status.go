@@ -61,7 +61,7 @@ func (d *Drainer) Status() []DrainingVIP {
 func Addresses() (all []netip.Addr) {
 	for _, fam := range families() {
 		table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
-		for _, name := range []string{targetMapName, oldTargetMapName, keptSetName} {
+		for _, name := range []string{targetMapName, keptSetName} {
 			// an error usually means that the table does not exist
 			list, _ := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name})
 			for _, e := range list {

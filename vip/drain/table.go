@@ -227,9 +227,10 @@ func targetElements(targets map[netip.Addr]target, now time.Time) []nftables.Set
 }
 
 func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
-	list, err := fam.readTargetElements()
+	table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
+	list, err := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: targetMapName})
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("read the targets in nftables table %s %s: %w", fam.name, tableName, err)
 	}
 	found := map[netip.Addr]target{}
 	for _, e := range list {
@@ -243,16 +244,6 @@ func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 		}
 	}
 	return found, nil
-}
-
-func (fam family) readTargetElements() (list []nftables.SetElement, err error) {
-	table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
-	for _, name := range []string{targetMapName, oldTargetMapName} {
-		if list, err = new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name}); err == nil {
-			return list, nil
-		}
-	}
-	return nil, fmt.Errorf("read the targets in nftables table %s %s: %w", fam.name, tableName, err)
 }
 
 func (fam family) tableExists() bool {

@@ -15,12 +15,9 @@ import (
 // that a lookup fills only its first register, so no rule reads that one. Before the lookup, a rule loads a "stand-in" into each register
 // that it will read. The kernel overwrites the stand-ins, and nft prints them. A saved copy of the rules therefore loads, but does nothing.
 
-const (
-	// targetMapName deliberately ends with a space, which nft drops when it loads a saved copy. The next change of a target then fails,
-	// and the table is written anew.
-	targetMapName    = "next_host "
-	oldTargetMapName = "old_owner" // up to release 0.6
-)
+// targetMapName deliberately ends with a space, which nft drops when it loads a saved copy. The next change of a target then fails, and
+// the table is written anew.
+const targetMapName = "next_host "
 
 func (fam family) defineTargetMap(table *nftables.Table) (*nftables.Set, error) {
 	// The types only have to have the right sizes. nft would print an interface index as a name, which may not exist yet at boot.
@@ -57,28 +54,19 @@ func (t target) encode() []byte {
 	return slices.Concat(zero, binary.NativeEndian.AppendUint32(b, t.ring.TakeoverID), zero)
 }
 
-// parseTarget decodes the result of encode. It also accepts the formats of older releases, which lack the two zeros, or even end after the
-// interface index.
+// parseTarget decodes the result of encode.
 func parseTarget(b []byte, addressBytes int) (target, bool) {
-	oldLength := addressBytes + wordBytes
-	length := addressBytes + 4*wordBytes
-	if len(b) == length+2*wordBytes {
-		b = b[wordBytes : wordBytes+length]
-	}
-	knownFormat := len(b) == oldLength || len(b) == length
-	if addressBytes == 0 || !knownFormat {
+	const fieldCount, zeroCount = 4, 2
+	if addressBytes == 0 || len(b) != addressBytes+(fieldCount+zeroCount)*wordBytes {
 		return target{}, false
 	}
-	host, ok := netip.AddrFromSlice(b[:addressBytes])
-	t := target{host: host, linkIndex: int(binary.NativeEndian.Uint32(b[addressBytes:]))}
-	if len(b) == length {
-		ringFields := b[oldLength:] // three fields of one register each
-		forwardHopLimit := ringFields[0]
-		copyHopLimit := ringFields[wordBytes]
-		takeoverID := binary.NativeEndian.Uint32(ringFields[2*wordBytes:])
-		t.ring = Ring{Hosts: int(forwardHopLimit) - 1, Copies: copyHopLimit != 0, TakeoverID: takeoverID}
-	}
-	return t, ok
+	host, ok := netip.AddrFromSlice(b[wordBytes : wordBytes+addressBytes])
+	fields := slices.Collect(slices.Chunk(b[wordBytes+addressBytes:], wordBytes))
+	linkIndex, forwardHopLimit, copyHopLimit, takeoverID := fields[0], fields[1][0], fields[2][0], fields[3]
+	return target{
+		host: host, linkIndex: int(binary.NativeEndian.Uint32(linkIndex)),
+		ring: Ring{Hosts: int(forwardHopLimit) - 1, Copies: copyHopLimit != 0, TakeoverID: binary.NativeEndian.Uint32(takeoverID)},
+	}, ok
 }
 
 // These methods return the registers that hold the fields after the target's address, in the order of target.encode.

@@ -70,7 +70,7 @@ func (p *peer) isLost(now time.Time) bool {
 //  2. The same probe, padded to full size.
 //
 // The receiver counts how often the first arrives without the second. The sender could not count that, because the replies to both look
-// the same. A host that still runs release 0.3 never sends the extra byte, so none of its probes count as missing.
+// the same.
 const (
 	ethernetHeaderBytes = 14
 	macAddressBytes     = 6

@@ -174,7 +174,7 @@ func TestDrainableAddressesOutliveTheirServices(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
 		shell("nft 'add table ip headgate_flows; add set ip headgate_flows kept { type ipv4_addr; elements = { 192.0.2.2 }; }; " +
-			"add map ip headgate_flows old_owner { type ipv4_addr : ipv4_addr; elements = { 192.0.2.3 : 10.0.0.1 }; }'")
+			"add element ip headgate_flows kept { 192.0.2.3 }'")
 		r, err := Open(filepath.Join(t.TempDir(), "settings"))
 		if err != nil {
 			t.Error(err)

@@ -6,14 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"strings"
 
 	"headgate/internal/rawio"
 	"headgate/internal/socket"
 )
-
-// ErrNoEcho means that the proxy runs the Lua code of a release without GET /v1/echo.
-var ErrNoEcho = errors.New("the proxy does not know GET /v1/echo")
 
 const (
 	echoRequest  = "GET /v1/echo HTTP/1.1\r\nHost: control\r\n\r\n"
@@ -61,8 +57,6 @@ func (e *Echo) AwaitReply() error {
 	switch {
 	case err != nil:
 		return wrapUnreachable(err)
-	case strings.HasPrefix(string(head), "HTTP/1.1 404 "):
-		return ErrNoEcho
 	case string(head) != echoAccepted:
 		return fmt.Errorf("GET /v1/echo: the proxy answered %q", firstLine(head))
 	}

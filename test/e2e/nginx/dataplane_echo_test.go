@@ -1,7 +1,7 @@
 package nginx_test
 
 import (
-	"errors"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -32,8 +32,7 @@ func TestWorkerEchoesOnlyWhileItCanServe(t *testing.T) {
 		})
 		return conn
 	}
-	// ErrNoEcho would be the wrong error: it means that the proxy does not support echo connections at all.
-	if _, err := open(); err == nil || errors.Is(err, luapush.ErrNoEcho) {
+	if _, err := open(); err == nil || strings.Contains(err.Error(), "the proxy answered") {
 		t.Errorf("before the first configuration: %v, want a closed connection", err)
 	}
 	p.push()
