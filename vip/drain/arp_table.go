@@ -10,9 +10,9 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
-	"golang.org/x/sys/unix"
 
 	"headgate/vip/addr"
+	"headgate/vip/nft"
 )
 
 // arpFilter hides the kept VIPs from ARP on the interfaces whose sysctls do not hide them, such as a second port on the VIPs' network.
@@ -74,7 +74,8 @@ func writeARPTable(expiries map[netip.Addr]time.Time) error {
 	const inputHook, outputHook = 0, 1 // NF_ARP_IN and NF_ARP_OUT
 	input, output := addChain("asked", inputHook), addChain("asking", outputHook)
 	for _, name := range answering {
-		rule := slices.Concat(interfaceIs(expr.MetaKeyIIFNAME, name), arpAddressIsKept(targetIPOffset), isARPRequest(), drop())
+		rule := slices.Concat(key.CompareName(expr.MetaKeyIIFNAME, expr.CmpOpEq, name),
+			arpAddressIsKept(targetIPOffset), isARPRequest(), nft.Drop())
 		conn.AddRule(&nftables.Rule{Table: table, Chain: input, Exprs: rule})
 	}
 	// With the sender 0.0.0.0, a request is still answered, but changes no neighbour's cache (RFC 5227 section 2.1.1).
@@ -86,16 +87,11 @@ func writeARPTable(expiries map[netip.Addr]time.Time) error {
 		},
 	}
 	for _, name := range announcing {
-		rule := slices.Concat(interfaceIs(expr.MetaKeyOIFNAME, name), arpAddressIsKept(senderIPOffset), isARPRequest(), clearSender)
+		rule := slices.Concat(key.CompareName(expr.MetaKeyOIFNAME, expr.CmpOpEq, name),
+			arpAddressIsKept(senderIPOffset), isARPRequest(), clearSender)
 		conn.AddRule(&nftables.Rule{Table: table, Chain: output, Exprs: rule})
 	}
 	return conn.Flush()
-}
-
-func interfaceIs(key expr.MetaKey, name string) []expr.Any {
-	padded := make([]byte, unix.IFNAMSIZ)
-	copy(padded, name)
-	return []expr.Any{&expr.Meta{Key: key, Register: regVIP}, &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: padded}}
 }
 
 func arpAddressIsKept(offset uint32) []expr.Any {
@@ -107,8 +103,5 @@ func arpAddressIsKept(offset uint32) []expr.Any {
 
 func isARPRequest() []expr.Any {
 	const operationOffset, request = 6, 1
-	return []expr.Any{
-		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseNetworkHeader, Offset: operationOffset, Len: 2},
-		compare(expr.CmpOpEq, 0, request),
-	}
+	return scratch.Compare(scratch.Payload(expr.PayloadBaseNetworkHeader, operationOffset, 2), expr.CmpOpEq, 0, request)
 }

@@ -276,7 +276,7 @@ func (d *Drainer) activeTargets(fam family) map[netip.Addr]target {
 	now := time.Now()
 	found := map[netip.Addr]target{}
 	for vip, t := range d.targetsByVIP {
-		if vip.Is4() == fam.isIPv4() && t.until.After(now) {
+		if vip.Is4() == fam.IsIPv4() && t.until.After(now) {
 			found[vip] = t
 		}
 	}
@@ -289,9 +289,9 @@ func (d *Drainer) rewriteTable(fam family, targets map[netip.Addr]target) error 
 		return err
 	}
 	d.tableWritten[fam.name] = len(targets)+len(keptElements) > 0
-	maps.DeleteFunc(d.keptElementExpiries, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.isIPv4() })
+	maps.DeleteFunc(d.keptElementExpiries, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.IsIPv4() })
 	maps.Copy(d.keptElementExpiries, keptElements)
-	maps.DeleteFunc(d.targetsByVIP, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.isIPv4() })
+	maps.DeleteFunc(d.targetsByVIP, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.IsIPv4() })
 	maps.Copy(d.targetsByVIP, targets)
 	d.wakeUp()
 	return nil
@@ -412,7 +412,7 @@ func (d *Drainer) hideOnOtherPorts() {
 func (d *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 	list := map[netip.Addr]time.Time{}
 	for vip, until := range d.loopbackDeadlines {
-		if vip.Is4() == fam.isIPv4() && until.After(time.Now()) {
+		if vip.Is4() == fam.IsIPv4() && until.After(time.Now()) {
 			list[vip] = keptElementExpiry(until)
 		}
 	}
@@ -430,7 +430,7 @@ func (d *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
 	toDelete := map[netip.Addr]time.Time{}
 	toAdd := map[netip.Addr]time.Time{}
 	for _, a := range addresses {
-		if a.IP.Is4() != fam.isIPv4() {
+		if a.IP.Is4() != fam.IsIPv4() {
 			continue
 		}
 		deadline := d.loopbackDeadlines[a.IP]

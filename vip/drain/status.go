@@ -60,7 +60,7 @@ func (d *Drainer) Status() []DrainingVIP {
 // Addresses reads from nftables the VIPs that are being drained. It also sees the entries that another process has written.
 func Addresses() (all []netip.Addr) {
 	for _, fam := range families() {
-		table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
+		table := &nftables.Table{Family: fam.TableFamily, Name: tableName}
 		for _, name := range []string{targetMapName, keptSetName} {
 			// an error usually means that the table does not exist
 			list, _ := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name})

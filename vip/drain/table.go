@@ -8,8 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"headgate/vip/nft"
+
 	"github.com/google/nftables"
-	"golang.org/x/sys/unix"
 )
 
 // This package owns the whole table.
@@ -37,42 +38,32 @@ const (
 const elementsPerMessage = 256
 
 type family struct {
+	nft.Family
 	name             string // as in nft syntax: "ip" or "ip6"
 	label            string // for messages: "IPv4" or "IPv6"
-	tableFamily      nftables.TableFamily
-	addressType      nftables.SetDatatype
 	dupModule        string // the kernel's module for dup expressions
-	destination      field  // the destination address in the IP header
-	hopLimit         field
-	icmp             byte
-	maxICMPErrorType byte // with minICMPErrorType, the range of ICMP types that report errors
+	hopLimitOffset   uint32 // in the IP header
+	maxICMPErrorType byte   // with minICMPErrorType, the range of ICMP types that report errors
 	minICMPErrorType byte
 }
-
-// field is the position and size of a field in the IP header, in bytes.
-type field struct{ offset, length uint32 }
 
 func families() []family { return []family{ipv4(), ipv6()} }
 
 func ipv4() family {
 	return family{
-		name: "ip", label: "IPv4", tableFamily: nftables.TableFamilyIPv4, addressType: nftables.TypeIPAddr, dupModule: "nft_dup_ipv4",
-		destination: field{offset: 16, length: 4}, hopLimit: field{offset: 8, length: 1},
+		Family: nft.IPv4(), name: "ip", label: "IPv4", dupModule: "nft_dup_ipv4", hopLimitOffset: 8,
 		// Type 3 is "destination unreachable" (RFC 792), which includes "fragmentation needed".
-		icmp: unix.IPPROTO_ICMP, minICMPErrorType: 3, maxICMPErrorType: 3,
+		minICMPErrorType: 3, maxICMPErrorType: 3,
 	}
 }
 
 func ipv6() family {
 	return family{
-		name: "ip6", label: "IPv6", tableFamily: nftables.TableFamilyIPv6, addressType: nftables.TypeIP6Addr, dupModule: "nft_dup_ipv6",
-		destination: field{offset: 24, length: 16}, hopLimit: field{offset: 7, length: 1},
+		Family: nft.IPv6(), name: "ip6", label: "IPv6", dupModule: "nft_dup_ipv6", hopLimitOffset: 7,
 		// Types 1 to 4 are the error messages of RFC 4443, including "packet too big".
-		icmp: unix.IPPROTO_ICMPV6, minICMPErrorType: 1, maxICMPErrorType: 4,
+		minICMPErrorType: 1, maxICMPErrorType: 4,
 	}
 }
-
-func (fam family) isIPv4() bool { return fam.tableFamily == nftables.TableFamilyIPv4 }
 
 func familyOf(ip netip.Addr) (family, error) {
 	ip = ip.Unmap()
@@ -86,14 +77,14 @@ func familyOf(ip netip.Addr) (family, error) {
 }
 
 func (fam family) defineKeptSet(table *nftables.Table) *nftables.Set {
-	return &nftables.Set{Table: table, ID: keptSetID, Name: keptSetName, HasTimeout: true, KeyType: fam.addressType}
+	return &nftables.Set{Table: table, ID: keptSetID, Name: keptSetName, HasTimeout: true, KeyType: fam.AddressType}
 }
 
 // defineOpenedSet defines the set "opened". Its key consists of a connection's two addresses, its two ports, and a takeover ID. Each
 // move of a VIP to this host has its own ID. So if the VIP leaves and comes back, the entries from its earlier stay do not match.
 func (fam family) defineOpenedSet(table *nftables.Table) (*nftables.Set, error) {
 	port, takeoverID := nftables.TypeInetService, nftables.TypeMark // TypeMark merely stands for a 32-bit word.
-	flow, err := nftables.ConcatSetType(fam.addressType, fam.addressType, port, port, takeoverID)
+	flow, err := nftables.ConcatSetType(fam.AddressType, fam.AddressType, port, port, takeoverID)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +101,7 @@ func (fam family) writeTable(targets map[netip.Addr]target, keptUntil map[netip.
 	if err != nil {
 		return fmt.Errorf("nftables: %w", err)
 	}
-	table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
+	table := &nftables.Table{Family: fam.TableFamily, Name: tableName}
 	// Removing a missing table is an error. A removal also delays the kernel's next transaction by about 10 ms, which matters in a failover,
 	// so it is done only if needed.
 	if fam.tableExists() {
@@ -170,7 +161,7 @@ func changeInChunks(change func(*nftables.Set, []nftables.SetElement) error, set
 // replaceTargets replaces the old targets of some VIPs in an existing table, atomically. It fails if there is no table, or if an old
 // target has just expired.
 func (fam family) replaceTargets(nftSocket *socket, toDelete, toAdd map[netip.Addr]target, now time.Time) error {
-	targetMap, err := fam.defineTargetMap(&nftables.Table{Family: fam.tableFamily, Name: tableName})
+	targetMap, err := fam.defineTargetMap(&nftables.Table{Family: fam.TableFamily, Name: tableName})
 	if err != nil {
 		return err
 	}
@@ -179,7 +170,7 @@ func (fam family) replaceTargets(nftSocket *socket, toDelete, toAdd map[netip.Ad
 
 // replaceKept atomically replaces some elements of the set "kept", under the same conditions as replaceTargets.
 func (fam family) replaceKept(nftSocket *socket, toDelete, toAdd map[netip.Addr]time.Time, now time.Time) error {
-	set := fam.defineKeptSet(&nftables.Table{Family: fam.tableFamily, Name: tableName})
+	set := fam.defineKeptSet(&nftables.Table{Family: fam.TableFamily, Name: tableName})
 	return fam.replaceElements(nftSocket, set, keptSetElements(toDelete, now), keptSetElements(toAdd, now))
 }
 
@@ -227,7 +218,7 @@ func targetElements(targets map[netip.Addr]target, now time.Time) []nftables.Set
 }
 
 func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
-	table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
+	table := &nftables.Table{Family: fam.TableFamily, Name: tableName}
 	list, err := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: targetMapName})
 	if err != nil {
 		return nil, fmt.Errorf("read the targets in nftables table %s %s: %w", fam.name, tableName, err)
@@ -251,7 +242,7 @@ func (fam family) tableExists() bool {
 	if err != nil {
 		return false
 	}
-	table, err := conn.ListTableOfFamily(tableName, fam.tableFamily)
+	table, err := conn.ListTableOfFamily(tableName, fam.TableFamily)
 	return err == nil && table != nil
 }
 
@@ -290,7 +281,7 @@ func (fam family) tryInTemporaryTable(add func(*nftables.Conn, *nftables.Table) 
 	if err != nil {
 		return err
 	}
-	table := conn.AddTable(&nftables.Table{Family: fam.tableFamily, Name: featureTestTableName})
+	table := conn.AddTable(&nftables.Table{Family: fam.TableFamily, Name: featureTestTableName})
 	if add != nil {
 		if err := add(conn, table); err != nil {
 			return err

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/vip/nft"
+
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 )
@@ -22,12 +24,12 @@ const targetMapName = "next_host "
 func (fam family) defineTargetMap(table *nftables.Table) (*nftables.Set, error) {
 	// The types only have to have the right sizes. nft would print an interface index as a name, which may not exist yet at boot.
 	word, fourWords := nftables.TypeMark, nftables.TypeIP6Addr
-	value, err := nftables.ConcatSetType(word, fam.addressType, fourWords, word)
+	value, err := nftables.ConcatSetType(word, fam.AddressType, fourWords, word)
 	if err != nil {
 		return nil, err
 	}
 	return &nftables.Set{
-		Table: table, ID: targetMapID, Name: targetMapName, IsMap: true, HasTimeout: true, KeyType: fam.addressType, DataType: value,
+		Table: table, ID: targetMapID, Name: targetMapName, IsMap: true, HasTimeout: true, KeyType: fam.AddressType, DataType: value,
 	}, nil
 }
 
@@ -70,7 +72,7 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 }
 
 // These methods return the registers that hold the fields after the target's address, in the order of target.encode.
-func (fam family) regInterface() uint32    { return regTarget + fam.destination.length/wordBytes }
+func (fam family) regInterface() uint32    { return regTarget + fam.AddressType.Bytes/wordBytes }
 func (fam family) regForwardLimit() uint32 { return fam.regInterface() + 1 }
 func (fam family) regCopyLimit() uint32    { return fam.regInterface() + 2 }
 func (fam family) regTakeoverID() uint32   { return fam.regInterface() + 3 }
@@ -79,8 +81,8 @@ func (fam family) regLast() uint32         { return fam.regInterface() + 4 }
 // lookupTarget matches packets to a VIP that has a target, and loads the target. The comparison at the end always holds, but nft prints it
 // as "meta length 0", which never does.
 func (fam family) lookupTarget(standIns ...expr.Any) []expr.Any {
-	return append(standIns,
-		fam.loadDestinationInto(regTarget), // the key, and the stand-in for the target's address
+	loadKey := nft.Register(regTarget).Address(fam.Family, nft.Destination) // also the stand-in for the target's address
+	return append(slices.Concat(standIns, loadKey),
 		&expr.Meta{Key: expr.MetaKeyLEN, Register: fam.regLast()},
 		&expr.Lookup{SourceRegister: regTarget, DestRegister: regTarget - 1, IsDestRegSet: true, SetName: targetMapName, SetID: targetMapID},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: fam.regLast(), Data: make([]byte, wordBytes)},

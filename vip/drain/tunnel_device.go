@@ -58,7 +58,7 @@ func (id hostID) macAddress() net.HardwareAddr { return append([]byte{0x02, 0x68
 //
 // The made-up address never appears in a packet. It lies in the reserved range 240.0.0.0/4, or for IPv6 in the discard prefix 100::/64.
 func (id hostID) nextHop(fam family) netip.Addr {
-	if fam.isIPv4() {
+	if fam.IsIPv4() {
 		firstOctet := 240 + id[0]%8 // 240 to 247, so the result is never the broadcast address
 		return netip.AddrFrom4([4]byte{firstOctet, id[1], id[2], id[3]})
 	}
@@ -98,7 +98,7 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 		"ipv6/conf/%s/accept_ra":        "0",
 	}
 	for _, fam := range usedFamilies {
-		if !fam.isIPv4() {
+		if !fam.IsIPv4() {
 			settings["ipv6/conf/%s/disable_ipv6"] = "0"
 		}
 	}

@@ -1,9 +1,10 @@
 package drain
 
 import (
-	"encoding/binary"
 	"slices"
 	"time"
+
+	"headgate/vip/nft"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -128,13 +129,13 @@ func (r ringRules) addBaseChain(name string, hook *nftables.ChainHook, priority 
 
 func (r ringRules) write() {
 	// The VXLAN packets themselves use only the IP family of the tunnel endpoint.
-	if r.listen.Addr().Is4() == r.isIPv4() {
+	if r.listen.Addr().Is4() == r.IsIPv4() {
 		r.writeGuard()
 	}
 	// If this host is alone, or announces no address of this family, there is nothing to search for. Only block the tunnel.
 	if len(r.ring) == 1 || len(r.addressElements(r.routed)) == 0 {
 		add := r.addBaseChain(entryChain, nftables.ChainHookPrerouting, Priority)
-		add(fromTunnel(), drop())
+		add(fromTunnel(), nft.Drop())
 		return
 	}
 	r.writeSendingChains()
@@ -142,13 +143,13 @@ func (r ringRules) write() {
 	r.writeUnknownFlowChains()
 	r.writeLocalFlowChains()
 	add := r.addBaseChain(decisionChain, nftables.ChainHookPrerouting, LatePriority)
-	add(r.loadDestination(), notInSet(routedSet), accept())
-	add(markIs(0), goTo(localFlowChain))
+	add(key.NotInSet(r.loadDestination(), routedSet), nft.Accept())
+	add(markIs(0), nft.GoTo(localFlowChain))
 	// A search that this host has started has come back, because no host has the flow. Treat the packet as local.
-	add(r.fromTunnelWithHops(searchHops, searchHops), goTo(localFlowChain))
+	add(r.fromTunnelWithHops(searchHops, searchHops), nft.GoTo(localFlowChain))
 	// For a packet that is still Unclassified, look for a local socket. If there is none, the jump returns, and the last rule applies.
-	add(notFromLoopback(), markIs(Unclassified), verdict(expr.VerdictJump, socketLookupChain))
-	add(notFromLoopback(), goTo(unknownFlowChain))
+	add(notFromLoopback(), markIs(Unclassified), nft.Jump(socketLookupChain))
+	add(notFromLoopback(), nft.GoTo(unknownFlowChain))
 }
 
 // writeGuard adds the chain that admits VXLAN packets only from the kernels of group members, and marks them. The tunnel interface
@@ -156,12 +157,11 @@ func (r ringRules) write() {
 // virtual IPs, which anybody can reach with a forged source address.
 func (r ringRules) writeGuard() {
 	add := r.addBaseChain("guard", nftables.ChainHookInput, Priority)
-	toTunnelPort := slices.Concat(protocol(unix.IPPROTO_UDP), portBetween(destinationPortOffset, r.listen.Port(), r.listen.Port()))
-	loadSource := []expr.Any{r.loadSourceAddress()}
-	toHost := append(r.loadDestination(), &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: r.listen.Addr().AsSlice()})
-	add(toTunnelPort, toHost, portBetween(sourcePortOffset, firstSourcePort, lastSourcePort), loadSource, inSet(membersSet),
-		setMark(verifiedMark), accept())
-	add(toTunnelPort, count(refusedCounter), drop())
+	toTunnelPort := slices.Concat(scratch.Protocol(unix.IPPROTO_UDP), portBetween(nft.Destination, r.listen.Port(), r.listen.Port()))
+	fromMember := key.InSet(key.Address(r.Family, nft.Source), membersSet)
+	toHost := key.Compare(r.loadDestination(), expr.CmpOpEq, r.listen.Addr().AsSlice()...)
+	add(toTunnelPort, toHost, portBetween(nft.Source, firstSourcePort, lastSourcePort), fromMember, setMark(verifiedMark), nft.Accept())
+	add(toTunnelPort, nft.Count(refusedCounter), nft.Drop())
 }
 
 func (r ringRules) hostAhead(steps int) hostID {
@@ -173,14 +173,14 @@ func (r ringRules) writeSendingChains() {
 	add := r.addRegularChain(startSearchChain)
 	add(setMark(0))
 	add([]expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: searchRate, Burst: searchBurst, Unit: expr.LimitTimeSecond, Over: true}},
-		count(limitedCounter), drop())
-	add(r.send(searchHops+len(r.ring)-1, r.hostAhead(1)), count(searchedCounter), drop())
+		nft.Count(limitedCounter), nft.Drop())
+	add(r.send(searchHops+len(r.ring)-1, r.hostAhead(1)), nft.Count(searchedCounter), nft.Drop())
 
 	add = r.addRegularChain(sendDirectlyChain)
 	for steps := 1; steps < len(r.ring); steps++ {
-		add(r.loadFlow(), inSet(foundSet(steps)), setMark(0), r.send(directHops, r.hostAhead(steps)), count(forwardedCounter), drop())
+		add(key.InSet(r.loadFlow(), foundSet(steps)), setMark(0), r.send(directHops, r.hostAhead(steps)), nft.Count(forwardedCounter), nft.Drop())
 	}
-	add(goTo(startSearchChain))
+	add(nft.GoTo(startSearchChain))
 
 	// sendToNextChain sends a duplicate of another host's search or copy to the next host, and returns. The caller drops or accepts the
 	// original. A hop limit of exactly searchHops or copiedHops does not match, because such a packet has already gone around the whole ring.
@@ -196,48 +196,48 @@ func (r ringRules) writeEntryChains() {
 	// recordNoticeChain handles a notice, whose source MAC address identifies the host that has the flow. The chain records the flow twice:
 	// remoteFlowsSet says that some other host has it, and foundSet says which one. The entry in remoteFlowsSet lives longer.
 	add := r.addRegularChain(recordNoticeChain)
-	add(protocol(r.icmp), drop()) // an ICMP error has no ports, and so no flow to record
+	add(scratch.Protocol(r.ICMP), nft.Drop()) // an ICMP error has no ports, and so no flow to record
 	add(r.recordFlow(remoteFlowsSet, foundTimeout+udpIdleTimeout))
 	for steps := 1; steps < len(r.ring); steps++ {
-		add(sentBy(r.hostAhead(steps)), r.recordFlow(foundSet(steps), foundTimeout), drop())
+		add(sentBy(r.hostAhead(steps)), r.recordFlow(foundSet(steps), foundTimeout), nft.Drop())
 	}
-	add(drop())
+	add(nft.Drop())
 
 	add = r.addRegularChain(markChain)
-	add(protocol(unix.IPPROTO_TCP), setMark(Unclassified), accept())
-	add(protocol(unix.IPPROTO_UDP), setMark(Unclassified), accept())
-	add(protocol(r.icmp), r.isICMPError(), setMark(Unclassified), accept())
-	add(fromTunnel(), drop())
-	add(setMark(0), accept())
+	add(scratch.Protocol(unix.IPPROTO_TCP), setMark(Unclassified), nft.Accept())
+	add(scratch.Protocol(unix.IPPROTO_UDP), setMark(Unclassified), nft.Accept())
+	add(scratch.Protocol(r.ICMP), r.isICMPError(), setMark(Unclassified), nft.Accept())
+	add(fromTunnel(), nft.Drop())
+	add(setMark(0), nft.Accept())
 
 	// failedSearchChain accepts a packet that has gone around the whole ring without finding its flow. A UDP flow is recorded in
 	// localUDPFlowsSet, so that its next packets need no search.
 	add = r.addRegularChain(failedSearchChain)
-	add(protocol(unix.IPPROTO_UDP), r.recordFlow(localUDPFlowsSet, udpIdleTimeout))
-	add(setMark(0), count(unclaimedCounter), accept())
+	add(scratch.Protocol(unix.IPPROTO_UDP), r.recordFlow(localUDPFlowsSet, udpIdleTimeout))
+	add(setMark(0), nft.Count(unclaimedCounter), nft.Accept())
 
 	// Packets from the tunnel may not open a TCP connection, and are delivered only to BGP-announced addresses that this host has.
 	add = r.addRegularChain(fromTunnelChain)
-	add(r.hopLimitBetween(noticeHops, noticeHops), goTo(recordNoticeChain))
-	add(protocol(unix.IPPROTO_TCP), opensConnection, drop())
-	toLocalVIP := slices.Concat(r.loadDestination(), inSet(routedSet), toLocal())
-	add(toLocalVIP, r.hopLimitBetween(searchHops, searchHops), goTo(failedSearchChain))
-	add(toLocalVIP, goTo(markChain))
+	add(r.hopLimitBetween(noticeHops, noticeHops), nft.GoTo(recordNoticeChain))
+	add(scratch.Protocol(unix.IPPROTO_TCP), opensConnection, nft.Drop())
+	toLocalVIP := slices.Concat(key.InSet(r.loadDestination(), routedSet), scratch.IsLocal(nft.Destination, expr.CmpOpEq))
+	add(toLocalVIP, r.hopLimitBetween(searchHops, searchHops), nft.GoTo(failedSearchChain))
+	add(toLocalVIP, nft.GoTo(markChain))
 	// Any other packet is for an address that this host does not have.
-	add(verdict(expr.VerdictJump, sendToNextChain))
-	add(drop())
+	add(nft.Jump(sendToNextChain))
+	add(nft.Drop())
 
 	// newConnectionChain accepts a new TCP connection. Shortly after a rehash, it also records in openedSet that the connection began on this
 	// host, so that the connection's later packets need no search.
 	add = r.addRegularChain(newConnectionChain)
 	add(rehashIsRecent(), r.recordFlow(openedSet, openedTimeout))
-	add(setMark(0), accept())
+	add(setMark(0), nft.Accept())
 
 	add = r.addBaseChain(entryChain, nftables.ChainHookPrerouting, Priority)
-	add(fromTunnel(), goTo(fromTunnelChain))
-	add(r.loadDestination(), notInSet(routedSet), accept())
-	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), opensConnection, goTo(newConnectionChain))
-	add(notFromLoopback(), goTo(markChain))
+	add(fromTunnel(), nft.GoTo(fromTunnelChain))
+	add(key.NotInSet(r.loadDestination(), routedSet), nft.Accept())
+	add(notFromLoopback(), scratch.Protocol(unix.IPPROTO_TCP), opensConnection, nft.GoTo(newConnectionChain))
+	add(notFromLoopback(), nft.GoTo(markChain))
 }
 
 // writeUnknownFlowChains adds the chains for packets that belong to no flow of this host.
@@ -253,39 +253,39 @@ func (r ringRules) writeUnknownFlowChains() {
 	for index, id := range r.ring {
 		if id != r.self {
 			lowest, highest := portRanges.Ports(index)
-			add(notFromTunnel(), r.loadDestination(), inSet(spreadSet), portBetween(destinationPortOffset, lowest, highest), setMark(0),
-				r.send(portOwnerHops, id), count(forwardedCounter), drop())
+			add(notFromTunnel(), key.InSet(r.loadDestination(), spreadSet), portBetween(nft.Destination, lowest, highest), setMark(0),
+				r.send(portOwnerHops, id), nft.Count(forwardedCounter), nft.Drop())
 		}
 	}
 	// The remaining packets are searched for like any other. That includes a reply to one of this host's own ports, and a reply that has
 	// already come through the tunnel.
-	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
-	add(goTo(startSearchChain))
+	add(key.InSet(r.loadFlow(), remoteFlowsSet), nft.GoTo(sendDirectlyChain))
+	add(nft.GoTo(startSearchChain))
 
 	// An ICMP error is both forwarded and accepted: nobody can tell which host it concerns, so every host gets it.
 	add = r.addRegularChain(othersSearchChain)
-	add(verdict(expr.VerdictJump, sendToNextChain))
-	add(protocol(r.icmp), accept())
-	add(drop())
+	add(nft.Jump(sendToNextChain))
+	add(scratch.Protocol(r.ICMP), nft.Accept())
+	add(nft.Drop())
 
 	// newUDPFlowChain accepts a new UDP flow. Shortly after a rehash it searches first, because another host may already have the flow. A
 	// packet that is still Unclassified is for a local process and not for NAT, so its flow is recorded in localUDPFlowsSet.
 	add = r.addRegularChain(newUDPFlowChain)
-	add(rehashIsRecent(), withinAmbiguousRate(), goTo(startSearchChain))
+	add(rehashIsRecent(), withinAmbiguousRate(), nft.GoTo(startSearchChain))
 	add(markIs(Unclassified), r.recordFlow(localUDPFlowsSet, udpIdleTimeout))
-	add(setMark(0), accept())
+	add(setMark(0), nft.Accept())
 
 	r.writeRetiredFlowChain()
 
 	// If a packet was sent here directly, the sender's record is outdated, so search.
 	add = r.addRegularChain(unknownFlowChain)
-	add(markBitsAre(Unclassified|retiredBit, RetiredFlow), verdict(expr.VerdictJump, retiredFlowChain))
-	add(r.isSearchOrCopy(), goTo(othersSearchChain))
-	add(r.fromTunnelWithHops(directHops, directHops), goTo(startSearchChain))
-	add(markIs(PossibleReply), goTo(podReplyChain))
-	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
-	add(protocol(unix.IPPROTO_UDP), goTo(newUDPFlowChain))
-	add(goTo(startSearchChain))
+	add(scratch.MarkBitsAre(Unclassified|retiredBit, RetiredFlow), nft.Jump(retiredFlowChain))
+	add(r.isSearchOrCopy(), nft.GoTo(othersSearchChain))
+	add(r.fromTunnelWithHops(directHops, directHops), nft.GoTo(startSearchChain))
+	add(markIs(PossibleReply), nft.GoTo(podReplyChain))
+	add(key.InSet(r.loadFlow(), remoteFlowsSet), nft.GoTo(sendDirectlyChain))
+	add(scratch.Protocol(unix.IPPROTO_UDP), nft.GoTo(newUDPFlowChain))
+	add(nft.GoTo(startSearchChain))
 }
 
 // If another host's search failed, that host would reset the retired connection. So this host replaces the search with a copy that goes
@@ -294,13 +294,13 @@ func (r ringRules) writeUnknownFlowChains() {
 // The notice of a newer connection then comes here. Later searches pass, so that the host that has started them gets a notice too.
 func (r ringRules) writeRetiredFlowChain() {
 	add := r.addRegularChain(retiredFlowChain)
-	add(replaceMarkBits(retiredBit, 0))
-	add(protocol(unix.IPPROTO_TCP), r.fromTunnelWithHops(copiedHops, copiedHops), setMark(0), accept())
-	isUnlocated := slices.Concat(protocol(unix.IPPROTO_TCP), r.loadFlow(), notInSet(remoteFlowsSet))
+	add(scratch.SetMarkBits(retiredBit, 0))
+	add(scratch.Protocol(unix.IPPROTO_TCP), r.fromTunnelWithHops(copiedHops, copiedHops), setMark(0), nft.Accept())
+	isUnlocated := slices.Concat(scratch.Protocol(unix.IPPROTO_TCP), key.NotInSet(r.loadFlow(), remoteFlowsSet))
 	startCopy := append(setMark(0), r.send(copiedHops+len(r.ring)-1, r.hostAhead(1))...)
-	add(r.fromTunnelWithHops(searchHops+1, searchHops+MaxTunnelHosts), isUnlocated, startCopy, drop())
+	add(r.fromTunnelWithHops(searchHops+1, searchHops+MaxTunnelHosts), isUnlocated, startCopy, nft.Drop())
 	// A search of this host would lose the packet to an older retired entry on another host.
-	add(notFromTunnel(), isUnlocated, withinAmbiguousRate(), startCopy, count(searchedCounter), drop())
+	add(notFromTunnel(), isUnlocated, withinAmbiguousRate(), startCopy, nft.Count(searchedCounter), nft.Drop())
 }
 
 // What these chains send depends on how many steps the search has left, so they have one rule for each possible hop limit. r.send changes
@@ -312,49 +312,49 @@ func (r ringRules) writeNoticeAndCopyChains() {
 	// The notice goes to the host that has started the search. If the search has n steps left, that host is n steps ahead.
 	for stepsLeft := 1; stepsLeft < len(r.ring); stepsLeft++ {
 		for _, hops := range []int{searchHops + stepsLeft, copiedHops + stepsLeft} {
-			addNoticeRule(r.hopLimitIs(hops), r.send(noticeHops, r.hostAhead(stepsLeft)), r.setHopLimitTo(hops), accept())
+			addNoticeRule(r.hopLimitIs(hops), r.send(noticeHops, r.hostAhead(stepsLeft)), r.setHopLimitTo(hops), nft.Accept())
 		}
 	}
-	addNoticeRule(accept()) // any other packet, such as one that was sent here directly, needs no notice
+	addNoticeRule(nft.Accept()) // any other packet, such as one that was sent here directly, needs no notice
 
 	// A search continues as a copy at the next host. A packet that is already a copy is simply passed on.
 	for stepsLeft := 1; stepsLeft < len(r.ring); stepsLeft++ {
 		hops := searchHops + stepsLeft
 		copyHopsAtNextHost := copiedHops + stepsLeft - 1
-		addCopyRule(r.hopLimitIs(hops), r.send(copyHopsAtNextHost, r.hostAhead(1)), r.setHopLimitTo(hops), accept())
+		addCopyRule(r.hopLimitIs(hops), r.send(copyHopsAtNextHost, r.hostAhead(1)), r.setHopLimitTo(hops), nft.Accept())
 	}
 	addCopyRule(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.duplicateTo(r.hostAhead(1)))
-	addCopyRule(accept())
+	addCopyRule(nft.Accept())
 }
 
 func (r ringRules) writeLocalFlowChains() {
 	r.writeNoticeAndCopyChains()
 
 	add := r.addRegularChain(localFlowChain)
-	add(setMark(0), fromTunnel(), goTo(sendNoticeChain))
-	add(accept())
+	add(setMark(0), fromTunnel(), nft.GoTo(sendNoticeChain))
+	add(nft.Accept())
 
 	// unsureSocketChain handles packets whose socket is in its handshake or in TIME_WAIT, which nftables cannot distinguish.
 	// In TIME_WAIT, the client may have reused its port for a connection on another host.
 	add = r.addRegularChain(unsureSocketChain)
 	// For another host's search, accept the packet, and let a copy continue the search.
-	add(setMark(0), r.isSearchOrCopy(), goTo(acceptAndCopyChain))
+	add(setMark(0), r.isSearchOrCopy(), nft.GoTo(acceptAndCopyChain))
 	// For a packet that was sent here directly, the sender's record may be outdated, so search.
-	add(r.fromTunnelWithHops(directHops, directHops), goTo(startSearchChain))
+	add(r.fromTunnelWithHops(directHops, directHops), nft.GoTo(startSearchChain))
 	// A connection that began here since the last rehash is newer than any record of its ports on another host.
-	add(r.loadFlow(), inSet(openedSet), accept())
-	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
-	add(rehashIsRecent(), withinAmbiguousRate(), goTo(startSearchChain))
-	add(accept())
+	add(key.InSet(r.loadFlow(), openedSet), nft.Accept())
+	add(key.InSet(r.loadFlow(), remoteFlowsSet), nft.GoTo(sendDirectlyChain))
+	add(rehashIsRecent(), withinAmbiguousRate(), nft.GoTo(startSearchChain))
+	add(nft.Accept())
 
 	// A packet that matches only a listening socket returns to decisionChain, which treats it as unknown.
 	add = r.addRegularChain(socketLookupChain)
-	add(protocol(unix.IPPROTO_TCP), connectedSocket(), goTo(localFlowChain))
-	add(protocol(unix.IPPROTO_TCP), onlyListener(), verdict(expr.VerdictReturn, ""))
-	add(protocol(unix.IPPROTO_TCP), anySocket(), goTo(unsureSocketChain))
+	add(scratch.Protocol(unix.IPPROTO_TCP), connectedSocket(), nft.GoTo(localFlowChain))
+	add(scratch.Protocol(unix.IPPROTO_TCP), onlyListener(), nft.Return())
+	add(scratch.Protocol(unix.IPPROTO_TCP), scratch.HasSocket(), nft.GoTo(unsureSocketChain))
 	// Recording the flow again renews its timeout.
-	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inSet(localUDPFlowsSet),
-		r.recordFlow(localUDPFlowsSet, udpIdleTimeout), goTo(localFlowChain))
+	add(scratch.Protocol(unix.IPPROTO_UDP), key.InSet(r.loadFlow(), localUDPFlowsSet),
+		r.recordFlow(localUDPFlowsSet, udpIdleTimeout), nft.GoTo(localFlowChain))
 }
 
 func (r ringRules) recordFlow(set string, timeout time.Duration) []expr.Any {
@@ -386,108 +386,42 @@ func (r ringRules) duplicateTo(to hostID) []expr.Any {
 	return []expr.Any{&expr.Immediate{Register: regVIP, Data: to.nextHop(r.family).AsSlice()}, &expr.Dup{RegAddr: regVIP}}
 }
 
-func (r ringRules) loadDestination() []expr.Any { return []expr.Any{r.loadVIP()} }
-
-// loadSourceAddress loads the source address, which directly precedes the destination address in the IP header.
-func (fam family) loadSourceAddress() *expr.Payload {
-	return &expr.Payload{
-		DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset - fam.destination.length,
-		Len: fam.destination.length,
-	}
-}
+func (r ringRules) loadDestination() []expr.Any { return key.Address(r.Family, nft.Destination) }
 
 // loadFlow loads both addresses, the protocol and both ports, each into registers of its own.
 func (r ringRules) loadFlow() []expr.Any {
-	addressWords := r.destination.length / wordBytes // registers have 4 bytes, so an IPv4 address takes one, and an IPv6 address four
-	regDestination := regVIP + addressWords
-	regProtocol := regDestination + addressWords
-	return []expr.Any{
-		r.loadSourceAddress(),
-		&expr.Payload{
-			DestRegister: regDestination, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset, Len: r.destination.length,
-		},
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regProtocol},
-		&expr.Payload{DestRegister: regProtocol + 1, Base: expr.PayloadBaseTransportHeader, Offset: sourcePortOffset, Len: 2},
-		&expr.Payload{DestRegister: regProtocol + 2, Base: expr.PayloadBaseTransportHeader, Offset: destinationPortOffset, Len: 2},
-	}
+	addressWords := nft.Register(r.AddressType.Bytes / wordBytes)
+	destination, protocol := key+addressWords, key+2*addressWords
+	return slices.Concat(key.Address(r.Family, nft.Source), destination.Address(r.Family, nft.Destination),
+		protocol.Meta(expr.MetaKeyL4PROTO), (protocol + 1).Port(nft.Source), (protocol + 2).Port(nft.Destination))
 }
 
-const sourcePortOffset, destinationPortOffset = 0, 2
-
-func portBetween(offset uint32, lowest, highest uint16) []expr.Any {
-	return []expr.Any{
-		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 2},
-		compare(expr.CmpOpGte, binary.BigEndian.AppendUint16(nil, lowest)...),
-		compare(expr.CmpOpLte, binary.BigEndian.AppendUint16(nil, highest)...),
-	}
-}
-
-func inSet(set string) []expr.Any {
-	return []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: set}}
-}
-
-func notInSet(set string) []expr.Any {
-	return []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: set, Invert: true}}
+func portBetween(end nft.End, lowest, highest uint16) []expr.Any {
+	return scratch.Between(scratch.Port(end), nft.BigEndian(lowest), nft.BigEndian(highest))
 }
 
 // rehashIsRecent matches for a while after routers may have moved flows between hosts. During that time, recentRehashSet contains the
 // packet's protocol number. The duration depends on the protocol.
-func rehashIsRecent() []expr.Any {
-	return append([]expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP}}, inSet(recentRehashSet)...)
-}
+func rehashIsRecent() []expr.Any { return key.InSet(key.Meta(expr.MetaKeyL4PROTO), recentRehashSet) }
 
 func withinAmbiguousRate() []expr.Any {
 	return []expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: ambiguousRate, Burst: ambiguousBurst, Unit: expr.LimitTimeSecond}}
 }
 
-func fromTunnel() []expr.Any { return compareWithTunnelName(expr.CmpOpEq) }
+func fromTunnel() []expr.Any { return key.CompareName(expr.MetaKeyIIFNAME, expr.CmpOpEq, TunnelName) }
 
-func notFromTunnel() []expr.Any { return compareWithTunnelName(expr.CmpOpNeq) }
-
-func compareWithTunnelName(op expr.CmpOp) []expr.Any {
-	name := make([]byte, unix.IFNAMSIZ)
-	copy(name, TunnelName)
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: regVIP}, &expr.Cmp{Op: op, Register: regVIP, Data: name}}
+func notFromTunnel() []expr.Any {
+	return key.CompareName(expr.MetaKeyIIFNAME, expr.CmpOpNeq, TunnelName)
 }
 
 func sentBy(id hostID) []expr.Any {
-	return []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: regValue},
-		compare(expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...),
-		// In the Ethernet header, the source MAC address follows the destination MAC address.
-		&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseLLHeader, Offset: macAddressBytes, Len: macAddressBytes},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: id.macAddress()},
-	}
-}
-
-func toLocal() []expr.Any {
-	return []expr.Any{
-		&expr.Fib{Register: regValue, ResultADDRTYPE: true, FlagDADDR: true},
-		compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL)...),
-	}
+	sourceMAC := key.Payload(expr.PayloadBaseLLHeader, macAddressBytes, macAddressBytes) // It follows the destination.
+	return append(scratch.ArrivesByEthernet(), key.Compare(sourceMAC, expr.CmpOpEq, id.macAddress()...)...)
 }
 
 // markIs matches if the two classification bits of the packet mark equal bits. Unclassified has both bits set, so it also serves as their
 // mask.
-func markIs(bits uint32) []expr.Any { return markBitsAre(Unclassified, bits) }
-
-func markBitsAre(mask, bits uint32) []expr.Any {
-	return append(maskedMark(mask, 0), compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bits)...))
-}
+func markIs(bits uint32) []expr.Any { return scratch.MarkBitsAre(Unclassified, bits) }
 
 // setMark sets the two classification bits of the packet mark to bits, and leaves the other bits unchanged.
-func setMark(bits uint32) []expr.Any { return replaceMarkBits(Unclassified, bits) }
-
-func replaceMarkBits(mask, bits uint32) []expr.Any {
-	return append(maskedMark(^mask, bits), &expr.Meta{Key: expr.MetaKeyMARK, Register: regValue, SourceRegister: true})
-}
-
-func count(name string) []expr.Any {
-	return []expr.Any{&expr.Objref{Type: int(nftables.ObjTypeCounter), Name: name}}
-}
-
-func accept() []expr.Any { return verdict(expr.VerdictAccept, "") }
-
-func drop() []expr.Any { return verdict(expr.VerdictDrop, "") }
-
-func goTo(chain string) []expr.Any { return verdict(expr.VerdictGoto, chain) }
+func setMark(bits uint32) []expr.Any { return scratch.SetMarkBits(Unclassified, bits) }

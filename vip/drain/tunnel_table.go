@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"time"
 
+	"headgate/vip/nft"
+
 	"github.com/google/nftables"
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
@@ -70,12 +72,12 @@ type ringTables struct {
 }
 
 func (fam family) tableOfRing() *nftables.Table {
-	return &nftables.Table{Family: fam.tableFamily, Name: ringTable}
+	return &nftables.Table{Family: fam.TableFamily, Name: ringTable}
 }
 
 func (fam family) addressElements(addresses []netip.Addr) (matching []nftables.SetElement) {
 	for _, a := range addresses {
-		if a.Is4() == fam.isIPv4() {
+		if a.Is4() == fam.IsIPv4() {
 			matching = append(matching, nftables.SetElement{Key: a.AsSlice()})
 		}
 	}
@@ -83,10 +85,10 @@ func (fam family) addressElements(addresses []netip.Addr) (matching []nftables.S
 }
 
 func (fam family) ringSets(hosts int) []*nftables.Set {
-	flow := nftables.MustConcatSetType(fam.addressType, fam.addressType, nftables.TypeInetProto, nftables.TypeInetService,
+	flow := nftables.MustConcatSetType(fam.AddressType, fam.AddressType, nftables.TypeInetProto, nftables.TypeInetService,
 		nftables.TypeInetService)
 	sets := []*nftables.Set{
-		{Name: membersSet, KeyType: fam.addressType}, {Name: routedSet, KeyType: fam.addressType}, {Name: spreadSet, KeyType: fam.addressType},
+		{Name: membersSet, KeyType: fam.AddressType}, {Name: routedSet, KeyType: fam.AddressType}, {Name: spreadSet, KeyType: fam.AddressType},
 		{Name: recentRehashSet, KeyType: nftables.TypeInetProto, HasTimeout: true},
 	}
 	dynamicSets := []string{remoteFlowsSet, openedSet, localUDPFlowsSet}
@@ -158,7 +160,7 @@ func (tables *ringTables) write(desired, previous *layout) error {
 		// FlushTable deletes all rules, but leaves the sets alone.
 		conn.FlushTable(table)
 		conn.AddRule(&nftables.Rule{
-			Table: table, Chain: conn.AddChain(&nftables.Chain{Table: table, Name: stampChain}), Exprs: accept(), UserData: tables.stamp,
+			Table: table, Chain: conn.AddChain(&nftables.Chain{Table: table, Name: stampChain}), Exprs: nft.Accept(), UserData: tables.stamp,
 		})
 		ringRules{family: fam, layout: desired, conn: conn}.write()
 		return errors.Join(errs...)
@@ -223,7 +225,7 @@ func (tables *ringTables) counters() map[string]uint64 {
 func removeRingTables() error {
 	conn := new(nftables.Conn)
 	for _, fam := range families() {
-		if table, err := conn.ListTableOfFamily(ringTable, fam.tableFamily); err == nil && table != nil {
+		if table, err := conn.ListTableOfFamily(ringTable, fam.TableFamily); err == nil && table != nil {
 			conn.DelTable(fam.tableOfRing())
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/forward"
+	"headgate/vip/nft"
 )
 
 // A "binding" records which backend a client IP has reached.
@@ -43,9 +44,9 @@ func (t *table) refillAffinityChain() {
 		return
 	}
 
-	dnatBit := masked(ct(expr.CtKeySTATUS), nativeEndian(destinationNAT), nativeEndian(0))
-	notTranslated := compare(dnatBit, expr.CmpOpEq, nativeEndian(0)...)
-	addRule(notTranslated, accept())
+	dnatBit := first.Masked(ct(expr.CtKeySTATUS), nft.NativeEndian(destinationNAT), nft.NativeEndian(0))
+	notTranslated := first.Compare(dnatBit, expr.CmpOpEq, nft.NativeEndian(0)...)
+	addRule(notTranslated, nft.Accept())
 	// A wildcard service listens on all addresses, such as 0.0.0.0:53. Its rules test only the protocol and the port, so they would also
 	// record the clients of a service on 192.0.2.10:53. To prevent that, the rules for specific addresses come first.
 	wildcardsByPort := map[uint16][]*forward.Service{}
@@ -61,7 +62,7 @@ func (t *table) refillAffinityChain() {
 		}
 		// A service without affinity needs its accept rule too, if a wildcard service with affinity has the same port.
 		if HasAffinity(s.Service) || wildcardsByPort[key.Address.Port()] != nil {
-			hasAddress := compare(ct(expr.CtKeyDST), expr.CmpOpEq, ip.AsSlice()...) // the connection's destination before DNAT
+			hasAddress := first.Compare(ct(expr.CtKeyDST), expr.CmpOpEq, ip.AsSlice()...) // the connection's destination before DNAT
 			t.addRulesToRememberBackend(addRule, s.Service, hasAddress)
 		}
 	}
@@ -74,14 +75,14 @@ func (t *table) refillAffinityChain() {
 
 // addressMatch tests the service's address, and is nil for a wildcard service.
 func (t *table) addRulesToRememberBackend(addRule func(...part), s *forward.Service, addressMatch part) {
-	hasProtocol := compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key))
-	hasPort := compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...)
+	hasProtocol := first.Compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key))
+	hasPort := first.Compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, nft.BigEndian(s.Address.Port())...)
 	isForService := slices.Concat(hasProtocol, hasPort, addressMatch)
 	if HasAffinity(s) {
 		// storeForClient stores a value in a map under the client's IP, and renews the entry's timeout. The IP goes into the register regFirst,
 		// so loadValue must use the register regSpare.
 		storeForClient := func(mapName string, loadValue part) part {
-			return slices.Concat(t.loadIP(source, regFirst), loadValue, part{
+			return slices.Concat(first.Address(t.Family, source), loadValue, part{
 				&expr.Dynset{
 					SrcRegKey: regFirst, SrcRegData: regSpare, SetName: mapName, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.AffinityTimeout,
 				},
@@ -90,17 +91,17 @@ func (t *table) addRulesToRememberBackend(addRule func(...part), s *forward.Serv
 		mapNames := affinityMaps(s)
 		addressMap, portMap := mapNames[0], mapNames[1]
 		// After DNAT, the packet's destination is the backend.
-		storeAddress := storeForClient(addressMap, t.loadIP(destination, regSpare))
-		storePort := storeForClient(portMap, loadPort(destination, regSpare))
+		storeAddress := storeForClient(addressMap, nft.Register(regSpare).Address(t.Family, destination))
+		storePort := storeForClient(portMap, nft.Register(regSpare).Port(destination))
 		translatedByHeadgate := isServiceFlow()
 		// isForService has already tested the protocol. The second test only serves the output of "nft list". That command hides a protocol
 		// test that comes right before a port is loaded, so it hides the second test, and still prints the first.
-		hasProtocolAgain := protocol(protocolOf(s.Key))
+		hasProtocolAgain := first.Protocol(protocolOf(s.Key))
 		addRule(isForService, translatedByHeadgate, storeAddress, hasProtocolAgain, storePort)
 	}
 	// End the chain for this service's connections, so that they do not reach the later rules of a wildcard service. This is a separate rule,
 	// because the rule above stops early if a map is full.
-	addRule(isForService, accept())
+	addRule(isForService, nft.Accept())
 }
 
 // The service's new backends must already be in the kernel.
@@ -121,7 +122,7 @@ func (t *table) removeStaleBindings(s *forward.Service) error {
 	}
 	for _, p := range s.Peers {
 		ip := string(p.Address.Addr().AsSlice())
-		port := string(bigEndian(p.Address.Port()))
+		port := string(nft.BigEndian(p.Address.Port()))
 		isValidBackend[ip+port] = true
 		// A client that arrived between the two reads above is only in the port map, so its backendByClient is just a port. Keep its entry too.
 		isValidBackend[port] = true

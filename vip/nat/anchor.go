@@ -9,6 +9,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/vip/nfnetlink"
+	"headgate/vip/nft"
 )
 
 // The anchor is a small nftables table that keeps forwarded connections alive during a firewall reload.
@@ -38,7 +39,7 @@ const anchorWildcardSet = kernelSet + wildcardSuffix
 // The anchor is created in the kernel by the first updateAnchor.
 func newAnchor(mainTable *table) *table {
 	anchorFamily := mainTable.family
-	anchorFamily.nft = &nftables.Table{Family: mainTable.nft.Family, Name: anchorName}
+	anchorFamily.nftTable = &nftables.Table{Family: mainTable.TableFamily, Name: anchorName}
 	return &table{family: anchorFamily}
 }
 
@@ -85,9 +86,9 @@ func (t *table) openAnchor() (err error) {
 		return err
 	}
 	t.setContents = map[string]map[string]bool{}
-	t.addSet(&nftables.Set{Name: vipSet, KeyType: t.addressType})
+	t.addSet(&nftables.Set{Name: vipSet, KeyType: t.AddressType})
 	t.addSet(&nftables.Set{
-		Name: kernelSet, KeyType: nftables.MustConcatSetType(t.addressType, nftables.TypeInetProto, nftables.TypeInetService),
+		Name: kernelSet, KeyType: nftables.MustConcatSetType(t.AddressType, nftables.TypeInetProto, nftables.TypeInetService),
 	})
 	t.addSet(&nftables.Set{
 		Name: anchorWildcardSet, KeyType: nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService),
@@ -96,15 +97,15 @@ func (t *table) openAnchor() (err error) {
 	// reaches this chain on the input hook only if it was not translated, as happens while the main table is missing.
 	priority := *nftables.ChainPriorityNATSource - 20
 	addRule := t.resetBaseChain("untranslated", nftables.ChainTypeNAT, nftables.ChainHookInput, priority)
-	destinationIP := t.loadIP(destination, regFirst)
+	destinationIP := first.Address(t.Family, destination)
 	protocolAndPort := loadPortKey(destination, regFirst)
 	// Matching on the state keeps connection tracking enabled.
-	addRule(ctState(expr.CtStateBitNEW), inSet(t.loadServiceKey(destination), kernelSet), drop())
+	addRule(ctState(expr.CtStateBitNEW), first.InSet(t.loadServiceKey(destination), kernelSet), nft.Drop())
 	// The last three rules form one test for the services on the wildcard address. A packet is dropped only if all of this is true: such a
 	// service has its port, no local program listens on that port, and its destination is a virtual IP address.
-	addRule(notInSet(protocolAndPort, anchorWildcardSet), accept())
-	addRule(hasSocket(), accept())
-	addRule(inSet(destinationIP, vipSet), drop())
+	addRule(first.NotInSet(protocolAndPort, anchorWildcardSet), nft.Accept())
+	addRule(first.HasSocket(), nft.Accept())
+	addRule(first.InSet(destinationIP, vipSet), nft.Drop())
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/vip/nfnetlink"
+	"headgate/vip/nft"
 )
 
 // Binding is a session affinity entry: the backend (Peer) that a client is tied to. The address and the port are stored in separate
@@ -113,5 +114,5 @@ func encodeBackend(peer netip.AddrPort) [2][]byte {
 	if peer.Port() == 0 {
 		return [2][]byte{peer.Addr().AsSlice()}
 	}
-	return [2][]byte{peer.Addr().AsSlice(), bigEndian(peer.Port())}
+	return [2][]byte{peer.Addr().AsSlice(), nft.BigEndian(peer.Port())}
 }

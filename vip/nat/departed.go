@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/vip/nfnetlink"
+	"headgate/vip/nft"
 )
 
 // A conntrack entry outlives a connection whose end this host has not seen, by up to five days. It leads a new connection from the same
@@ -29,14 +30,14 @@ const seenReply = 1 << 1
 
 // addDepartedObjects leaves the chain and the sets of a previous process as they are, so that a restart opens no gap.
 func (t *table) addDepartedObjects() {
-	address, port := t.addressType, nftables.TypeInetService
+	address, port := t.AddressType, nftables.TypeInetService
 	t.addSet(&nftables.Set{Name: backendSet, KeyType: nftables.MustConcatSetType(address, port, address, port)})
 	t.addSet(&nftables.Set{Name: backendSet + wildcardSuffix, KeyType: nftables.MustConcatSetType(port, address, port)})
-	t.conn.AddChain(&nftables.Chain{Table: t.nft, Name: departedChain})
+	t.conn.AddChain(&nftables.Chain{Table: t.nftTable, Name: departedChain})
 }
 
 func checkReusedEntries(addRule func(...part)) {
-	addRule(opensTCP(), isServiceFlow(), anyBit(ct(expr.CtKeySTATUS), seenReply), jump(departedChain))
+	addRule(opensTCP(), isServiceFlow(), first.AnyBit(ct(expr.CtKeySTATUS), seenReply), nft.Jump(departedChain))
 }
 
 // commitDepartedRule must wait until the sets have the backends of all services.
@@ -45,12 +46,12 @@ func (t *table) commitDepartedRule() error {
 	addLookup := func(set string, loadService part, register uint32) {
 		rule.add(t.family, loadService)
 		rule.addBackend(t.family, register)
-		rule.add(t.family, notInSet(nil, set))
+		rule.add(t.family, first.NotInSet(nil, set))
 	}
 	afterPort := t.regAfterAddress() + 1
-	rule.add(t.family, protocol(unix.IPPROTO_TCP))
-	addLookup(backendSet, append(t.loadIP(destination, regFirst), loadPort(destination, t.regAfterAddress())...), afterPort)
-	addLookup(backendSet+wildcardSuffix, loadPort(destination, regFirst), regFirst+1)
+	rule.add(t.family, first.Protocol(unix.IPPROTO_TCP))
+	addLookup(backendSet, append(first.Address(t.Family, destination), nft.Register(t.regAfterAddress()).Port(destination)...), afterPort)
+	addLookup(backendSet+wildcardSuffix, first.Port(destination), regFirst+1)
 	rule.add(t.family, reset())
 	if rule.err != nil {
 		return rule.err
@@ -67,11 +68,11 @@ func (r *rawRule) addBackend(f family, register uint32) {
 			nfnetlink.Attribute(unix.NFTA_CT_DIRECTION, replyDirection))
 	}
 	addressKey := uint32(unix.NFT_CT_SRC_IP6)
-	if f.isIPv4() {
+	if f.IsIPv4() {
 		addressKey = unix.NFT_CT_SRC_IP
 	}
 	load(addressKey, register)
-	load(unix.NFT_CT_PROTO_SRC, register+f.addressType.Bytes/4)
+	load(unix.NFT_CT_PROTO_SRC, register+f.AddressType.Bytes/4)
 }
 
 // readBackends finds the elements that a previous process has left in the kernel.
@@ -128,7 +129,7 @@ func (t *table) deleteBackendsExceptOf(services map[forward.Key]*forward.Service
 func (t *table) replaceBackends(service netip.AddrPort, next map[netip.AddrPort]bool) {
 	set, prefix := backendSet, slotMapValue(service)
 	if service.Addr().IsUnspecified() {
-		set, prefix = set+wildcardSuffix, prefix[t.addressType.Bytes:]
+		set, prefix = set+wildcardSuffix, prefix[t.AddressType.Bytes:]
 	}
 	onlyIn := func(these, others map[netip.AddrPort]bool) (elements []nftables.SetElement) {
 		for backend := range these {

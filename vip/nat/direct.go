@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/vip/dsr"
+	"headgate/vip/nft"
 )
 
 // This file writes the nftables rules for direct server return (DSR). Instead of translating a client's packet, they send a duplicate
@@ -101,7 +102,7 @@ func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []s
 	p.writeFastPath()
 	p.writeSlowPath()
 	p.writeError()
-	addFilterRule(part{&expr.Verdict{Kind: expr.VerdictJump, Chain: p.objectName("direct")}})
+	addFilterRule(nft.Jump(p.objectName("direct")))
 	return sets
 }
 
@@ -121,7 +122,7 @@ func (t *table) eraseDirect(k forward.Key) {
 // removeChain creates the chain first, because deleting a missing chain would fail.
 func (t *table) removeChain(c *nftables.Chain) {
 	t.resetChain(c)
-	t.conn.DelChain(&nftables.Chain{Table: t.nft, Name: c.Name})
+	t.conn.DelChain(&nftables.Chain{Table: t.nftTable, Name: c.Name})
 }
 
 // writeSets returns the names of the port's sets. slots has the node of each hash bucket. The set "closing" lists the connections that have
@@ -142,11 +143,12 @@ func (p directPort) writeSets(slots []netip.AddrPort) []string {
 	var readyElements, slotElements []nftables.SetElement
 	nodeNumbers := p.dsrStateByPort[p.Key].marks
 	for _, n := range p.Direct.Nodes {
-		readyElements = append(readyElements, nftables.SetElement{Key: nativeEndian(nodeNumbers[n.Address.Addr()])})
+		readyElements = append(readyElements, nftables.SetElement{Key: nft.NativeEndian(nodeNumbers[n.Address.Addr()])})
 	}
 	for i, node := range slots {
 		slotNumber := firstSlot + uint32(i)
-		slotElements = append(slotElements, nftables.SetElement{Key: nativeEndian(slotNumber), Val: nativeEndian(nodeNumbers[node.Addr()])})
+		slotElements = append(slotElements,
+			nftables.SetElement{Key: nft.NativeEndian(slotNumber), Val: nft.NativeEndian(nodeNumbers[node.Addr()])})
 	}
 	p.conn.FlushSet(p.set(p.readySet))
 	p.conn.FlushSet(p.set(p.slotsMap))
@@ -160,7 +162,7 @@ func (p directPort) writeLingeringSet() (name string) {
 	p.addSet(&nftables.Set{Name: name, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian})
 	p.conn.FlushSet(p.set(name))
 	for _, node := range p.Direct.Lingering {
-		p.addElements(name, nftables.SetElement{Key: nativeEndian(p.dsrStateByPort[p.Key].marks[node])})
+		p.addElements(name, nftables.SetElement{Key: nft.NativeEndian(p.dsrStateByPort[p.Key].marks[node])})
 	}
 	return name
 }
@@ -168,7 +170,8 @@ func (p directPort) writeLingeringSet() (name string) {
 // keepOnLingeringNode adds the rule for a UDP flow that the named map leads to such a node. The packet must have the flow's hash.
 func (p directPort) keepOnLingeringNode(addRule func(...part), mapName string) {
 	if len(p.Direct.Lingering) > 0 {
-		addRule(lookupNode(p.objectName(mapName)), inSet(loadNodeNumber(regFirst), p.objectName(lingeringSet)), goTo(p.objectName("send")))
+		addRule(lookupNode(p.objectName(mapName)), first.InSet(loadNodeNumber(regFirst), p.objectName(lingeringSet)),
+			nft.GoTo(p.objectName("send")))
 	}
 }
 
@@ -176,16 +179,16 @@ func (p directPort) nodeBySlot(c clientFields) part {
 	return append(p.slotHash(p.Service, c, p.slotCount), lookupNode(p.slotsMap)...)
 }
 
-func loadHash() part { return meta(expr.MetaKeyPRIORITY, regFirst) }
+func loadHash() part { return first.Meta(expr.MetaKeyPRIORITY) }
 
-func loadNodeNumber(register uint32) part { return meta(expr.MetaKeyMARK, register) }
+func loadNodeNumber(register uint32) part { return nft.Register(register).Meta(expr.MetaKeyMARK) }
 
 // lookupNode matches if the named map has the packet's hash, and stores the resulting node in the packet mark.
 func lookupNode(name string) part {
 	return setMeta(expr.MetaKeyMARK, lookupInMap(loadHash(), name, regFirst))
 }
 
-func (p directPort) nodeIsReady() part { return inSet(loadNodeNumber(regFirst), p.readySet) }
+func (p directPort) nodeIsReady() part { return first.InSet(loadNodeNumber(regFirst), p.readySet) }
 
 // recordFlow adds the flow to the flow table, or updates its timeout. It never changes the node of an existing entry. If the table is
 // full, the rest of the rule is skipped.
@@ -220,24 +223,24 @@ func (p directPort) writeHandOver() {
 		OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1,
 	}}
 	const tooFewHops = 2 // the duplicate would reach the node with a limit of 1, so a node that routes it would send an ICMP error
-	addRule(compare(hops, expr.CmpOpLte, tooFewHops), drop())
-	addRule(compare(hops, expr.CmpOpGt, maxDirectHops), constant(maxDirectHops), storeHops)
-	addRule(setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(duplicatePriority)...)))
-	if p.isIPv4() {
+	addRule(first.Compare(hops, expr.CmpOpLte, tooFewHops), nft.Drop())
+	addRule(first.Compare(hops, expr.CmpOpGt, maxDirectHops), constant(maxDirectHops), storeHops)
+	addRule(setMeta(expr.MetaKeyPRIORITY, constant(nft.NativeEndian(duplicatePriority)...)))
+	if p.IsIPv4() {
 		const dontFragment = 0x40
 		flags := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2}}
 		zeros := []byte{0, 0}
-		lacksDF := compare(masked(flags, []byte{dontFragment, 0}, zeros), expr.CmpOpEq, zeros...)
-		addRule(lacksDF, setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(mayFragmentPriority)...)))
+		lacksDF := first.Compare(first.Masked(flags, []byte{dontFragment, 0}, zeros), expr.CmpOpEq, zeros...)
+		addRule(lacksDF, setMeta(expr.MetaKeyPRIORITY, constant(nft.NativeEndian(mayFragmentPriority)...)))
 	}
 	addRule(lookupInMap(loadNodeNumber(regFirst), p.objectName(nodesMap), regFirst), part{&expr.Dup{RegAddr: regFirst}})
-	addRule(drop())
+	addRule(nft.Drop())
 }
 
 func (p directPort) writeSend() {
 	addRule := p.newChain("send")
-	handOver := goTo(p.objectName("hand_over"))
-	addRule(count(p.objectName("in")))
+	handOver := nft.GoTo(p.objectName("hand_over"))
+	addRule(nft.Count(p.objectName("in")))
 	if p.AffinityTimeout > 0 {
 		// With session affinity, also record the node under the hash of the client IP, so that the client's next flow finds the same node.
 		clientTimeout := max(p.AffinityTimeout, p.idleTimeout())
@@ -251,14 +254,14 @@ func (p directPort) writeSend() {
 		// It takes two steps: create the entry with openTimeout, and then shorten the remaining time. An entry that was created with briefTimeout
 		// would have more time left than its own timeout once the connection is open. nft refuses to load a saved ruleset with such an entry.
 		recordBriefly := slices.Concat(p.recordFlow(openTimeout), p.recordFlow(briefTimeout))
-		hasFINOrReset := tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0)
-		isClosing := inSet(loadHash(), p.objectName("closing"))
+		hasFINOrReset := tcpFlags(nft.FIN|nft.RST, expr.CmpOpNeq, 0)
+		isClosing := first.InSet(loadHash(), p.objectName("closing"))
 		addRule(hasFINOrReset, p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
 		addRule(isClosing, recordBriefly, p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout), handOver)
 		addRule(opensTCP(), recordBriefly, handOver)
 	}
 	addRule(p.recordFlow(p.idleTimeout()), handOver)
-	addRule(count(unrecordedCounter), handOver) // reached only if the flow table is full
+	addRule(nft.Count(unrecordedCounter), handOver) // reached only if the flow table is full
 }
 
 func (p directPort) idleTimeout() time.Duration {
@@ -272,7 +275,7 @@ func (p directPort) idleTimeout() time.Duration {
 const flagsOffset = 6
 
 func (f family) hopLimitOffset() uint32 {
-	if f.isIPv4() {
+	if f.IsIPv4() {
 		return 8
 	}
 	return 7
@@ -282,14 +285,14 @@ func (p directPort) writeFastPath() {
 	addRule := p.newChain("known")
 	if p.Restricted {
 		// The verdict accept only ends the fast path. The packets of other clients then reach the service's filter chain, which drops them.
-		addRule(notInSet(p.loadIP(source, regFirst), p.objectName("sources")), accept())
+		addRule(first.NotInSet(first.Address(p.Family, source), p.objectName("sources")), nft.Accept())
 	}
 	// A TCP connection stays on its node. continuesTCP leaves out the opening SYN, which takes the slow path. A UDP flow stays on its node
 	// only while that node is ready or lingers.
 	if p.Transport == model.TCP {
-		addRule(continuesTCP(), p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), goTo(p.objectName("send")))
+		addRule(continuesTCP(), p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), nft.GoTo(p.objectName("send")))
 	} else {
-		addRule(p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), p.nodeIsReady(), goTo(p.objectName("send")))
+		addRule(p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), p.nodeIsReady(), nft.GoTo(p.objectName("send")))
 		p.keepOnLingeringNode(addRule, flowsMap)
 	}
 }
@@ -301,10 +304,9 @@ func (p directPort) writeFastPath() {
 func (p directPort) writeSlowPath() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack already tracks the connection, so it began with NAT.
 	addRule := p.newChain("direct")
-	send := goTo(p.objectName("send"))
-	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
-	addRule(anyBit(ct(expr.CtKeySTATUS), confirmed), returnToCaller)
-	addRule(isLocal(source, expr.CmpOpEq), returnToCaller)
+	send := nft.GoTo(p.objectName("send"))
+	addRule(first.AnyBit(ct(expr.CtKeySTATUS), confirmed), nft.Return())
+	addRule(first.IsLocal(source, expr.CmpOpEq), nft.Return())
 	addRule(p.flowHash(p.sender()))
 	var startsFlow part // stays empty for UDP, and then matches every packet
 	if p.Transport == model.TCP {
@@ -324,7 +326,7 @@ func (p directPort) writeSlowPath() {
 		addRule(p.deleteFlow())
 		return
 	}
-	addRule(startsFlow, count(p.objectName("connections")))
+	addRule(startsFlow, nft.Count(p.objectName("connections")))
 	// With session affinity, the client's entry decides, so the following lookups use the client's hash. Delete the flow's own entry first. It
 	// may name another node, and "send" cannot change the node of an existing entry.
 	if p.AffinityTimeout > 0 {
@@ -342,7 +344,7 @@ func (p directPort) writeSlowPath() {
 // writeError writes the chain that passes an ICMP error to the node which sent the packet quoted in the error.
 func (p directPort) writeError() {
 	addRule := p.newChain("error")
-	handOver := goTo(p.objectName("hand_over"))
+	handOver := nft.GoTo(p.objectName("hand_over"))
 	// An ICMP error quotes the start of the node's response, so the client is the receiver of the quoted packet. Each possible header
 	// layout of that packet needs its own rules.
 	for _, quoted := range p.quotedPackets(p.Key) {

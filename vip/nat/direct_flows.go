@@ -20,6 +20,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/vip/dsr"
 	"headgate/vip/nfnetlink"
+	"headgate/vip/nft"
 )
 
 // Each service port with DSR has these three nftables maps, which survive rule changes and restarts. The first two give a flow's node as a
@@ -68,12 +69,12 @@ func (t *table) writePins(s *forward.Service) {
 	var deleted, added []nftables.SetElement
 	for hash, node := range oldNodes {
 		if newNodes[hash] != node {
-			deleted = append(deleted, nftables.SetElement{Key: nativeEndian(hash)})
+			deleted = append(deleted, nftables.SetElement{Key: nft.NativeEndian(hash)})
 		}
 	}
 	for hash, node := range newNodes {
 		if oldNodes[hash] != node {
-			added = append(added, nftables.SetElement{Key: nativeEndian(hash), Val: nativeEndian(t.ensureMark(s.Key, node))})
+			added = append(added, nftables.SetElement{Key: nft.NativeEndian(hash), Val: nft.NativeEndian(t.ensureMark(s.Key, node))})
 		}
 	}
 	t.deleteElements(mapName, deleted...)
@@ -100,7 +101,7 @@ func (t *table) initDirectState(k forward.Key) *directState {
 	t.err = cmp.Or(t.err, err)
 	t.addSet(&nftables.Set{
 		Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian,
-		IsMap: true, DataType: t.addressType,
+		IsMap: true, DataType: t.AddressType,
 	})
 	// The rules keep the flow hash in the packet's priority field, so the key has the type of that field (TypeClassID).
 	t.addSet(&nftables.Set{
@@ -127,7 +128,7 @@ func (t *table) ensureMark(k forward.Key, node netip.Addr) uint32 {
 	}
 	mirrored := bits.ReverseBytes16(uint16(nodeNumber))
 	marks[node] = uint32(mirrored)<<16 | uint32(nodeNumber)
-	t.addElements(serviceObjectName(k, nodesMap), nftables.SetElement{Key: nativeEndian(marks[node]), Val: node.AsSlice()})
+	t.addElements(serviceObjectName(k, nodesMap), nftables.SetElement{Key: nft.NativeEndian(marks[node]), Val: node.AsSlice()})
 	return marks[node]
 }
 
@@ -202,7 +203,7 @@ func (r *Rules) DirectPorts() (map[forward.Key]*dsr.Pins, error) {
 func CheckDupSupport(address netip.Addr) error {
 	f := familyOf(&forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(address, 0)}})
 	conn := new(nftables.Conn)
-	t := conn.AddTable(&nftables.Table{Family: f.nft.Family, Name: "headgate_trial"})
+	t := conn.AddTable(&nftables.Table{Family: f.TableFamily, Name: "headgate_trial"})
 	conn.AddRule(&nftables.Rule{
 		Table: t, Chain: conn.AddChain(&nftables.Chain{Table: t, Name: "trial"}),
 		Exprs: append(constant(address.AsSlice()...), &expr.Dup{RegAddr: regFirst}),

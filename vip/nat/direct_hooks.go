@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/vip/drain"
+	"headgate/vip/nft"
 )
 
 // directHooks returns the base chains, which exist only while some port uses DSR:
@@ -42,7 +43,7 @@ func (t *table) unhookDirect() {
 	t.removeChain(icmpErrors)
 	// directMap leads from a service's address, protocol and port to its chain. Create it first, because flushing a missing map fails.
 	t.addSet(&nftables.Set{
-		Name: directMap, KeyType: nftables.MustConcatSetType(t.addressType, nftables.TypeInetProto, nftables.TypeInetService), IsMap: true,
+		Name: directMap, KeyType: nftables.MustConcatSetType(t.AddressType, nftables.TypeInetProto, nftables.TypeInetService), IsMap: true,
 		DataType: nftables.TypeVerdict,
 	})
 	t.conn.FlushSet(t.set(directMap))
@@ -82,20 +83,20 @@ func (t *table) fillDirectMap() {
 func (t *table) writeDuplicatesHook(addRule func(...part)) {
 	// The ports' chains put one of two labels on each duplicate. The label says whether the client's packet had the flag "don't fragment"
 	// (DF). It is stored in the packet field "meta priority", which has nothing to do with the priority of a chain.
-	label := meta(expr.MetaKeyPRIORITY, regFirst)
-	labelWithDF, labelWithoutDF := nativeEndian(duplicatePriority), nativeEndian(mayFragmentPriority)
-	addRule(compare(label, expr.CmpOpNeq, labelWithDF...), compare(label, expr.CmpOpNeq, labelWithoutDF...), accept())
-	if t.isIPv4() {
+	label := first.Meta(expr.MetaKeyPRIORITY)
+	labelWithDF, labelWithoutDF := nft.NativeEndian(duplicatePriority), nft.NativeEndian(mayFragmentPriority)
+	addRule(first.Compare(label, expr.CmpOpNeq, labelWithDF...), first.Compare(label, expr.CmpOpNeq, labelWithoutDF...), nft.Accept())
+	if t.IsIPv4() {
 		const checksumOffset = 10 // in the IPv4 header
 		// The kernel sets DF in every duplicate. If the original lacked it, write two zero bytes over the flags and the fragment offset. On the
 		// newest kernels this rule has no effect, because they do not allow writing the IP flags.
-		addRule(compare(label, expr.CmpOpEq, labelWithoutDF...), constant(0, 0), part{&expr.Payload{
+		addRule(first.Compare(label, expr.CmpOpEq, labelWithoutDF...), constant(0, 0), part{&expr.Payload{
 			OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2,
 			CsumType: expr.CsumTypeInet, CsumOffset: checksumOffset,
 		}})
 	}
 	// Finally clear the packet's mark and priority, which the ports' chains have used as variables.
-	addRule(setMeta(expr.MetaKeyMARK, constant(nativeEndian(0)...)), setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(0)...)))
+	addRule(setMeta(expr.MetaKeyMARK, constant(nft.NativeEndian(0)...)), setMeta(expr.MetaKeyPRIORITY, constant(nft.NativeEndian(0)...)))
 }
 
 func (t *table) writeFastPathHook(addRule func(...part)) {
@@ -103,11 +104,11 @@ func (t *table) writeFastPathHook(addRule func(...part)) {
 	// The next rule drops the responses to health probes, only to keep the kernel's log quiet. vip/pathprobe sends a node a SYN for the
 	// service address, and the node responds from that address. This host has the same address, so the kernel would log the SYN-ACK as a
 	// "martian" if log_martians is on. The prober still gets the packet, through a packet socket that runs before nftables.
-	synAck := tcpFlags(synFlag|ackFlag, expr.CmpOpEq, synFlag|ackFlag)
-	notLoopback := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpNeq, nativeEndian(loopbackIndex)...)
-	fromForwardedService := inSet(t.loadServiceKey(source), kernelSet)
-	fromOwnAddress := isLocal(source, expr.CmpOpEq)
-	addRule(synAck, fromForwardedService, notLoopback, fromOwnAddress, drop())
+	synAck := tcpFlags(nft.SYN|nft.ACK, expr.CmpOpEq, nft.SYN|nft.ACK)
+	notLoopback := first.Compare(first.Meta(expr.MetaKeyIIF), expr.CmpOpNeq, nft.NativeEndian(loopbackIndex)...)
+	fromForwardedService := first.InSet(t.loadServiceKey(source), kernelSet)
+	fromOwnAddress := first.IsLocal(source, expr.CmpOpEq)
+	addRule(synAck, fromForwardedService, notLoopback, fromOwnAddress, nft.Drop())
 }
 
 // loopbackIndex is the index of the interface lo in every network namespace.
@@ -117,19 +118,19 @@ const loopbackIndex = 1
 // conntrack relates to a connection is not about DSR, and the chain skips it with the verdict accept.
 func (t *table) writeErrorHook(addRule func(...part)) {
 	lowestICMPType, highestICMPType := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"
-	if !t.isIPv4() {
+	if !t.IsIPv4() {
 		lowestICMPType, highestICMPType = 1, 2 // "destination unreachable" and "packet too big"
 	}
 	icmpType := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseTransportHeader, Len: 1}}
-	addRule(compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmpProtocol), accept())
-	addRule(protocol(t.icmpProtocol), compare(icmpType, expr.CmpOpLt, lowestICMPType), accept())
-	addRule(protocol(t.icmpProtocol), compare(icmpType, expr.CmpOpGt, highestICMPType), accept())
-	addRule(ctState(expr.CtStateBitRELATED), accept())
+	addRule(first.Compare(first.Meta(expr.MetaKeyL4PROTO), expr.CmpOpNeq, t.ICMP), nft.Accept())
+	addRule(first.Protocol(t.ICMP), first.Compare(icmpType, expr.CmpOpLt, lowestICMPType), nft.Accept())
+	addRule(first.Protocol(t.ICMP), first.Compare(icmpType, expr.CmpOpGt, highestICMPType), nft.Accept())
+	addRule(ctState(expr.CtStateBitRELATED), nft.Accept())
 	for k := range t.dsrStateByPort {
 		// An ICMP error belongs to this port if it is addressed to the service, and quotes a packet that the port has sent.
 		for _, quoted := range t.quotedPackets(k) {
-			addRule(compare(t.loadIP(destination, regFirst), expr.CmpOpEq, k.Address.Addr().AsSlice()...), quoted.matches,
-				goTo(serviceObjectName(k, "error")))
+			addRule(first.Compare(first.Address(t.Family, destination), expr.CmpOpEq, k.Address.Addr().AsSlice()...), quoted.matches,
+				nft.GoTo(serviceObjectName(k, "error")))
 		}
 	}
 }
@@ -158,23 +159,23 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 		return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: icmpBytes + offset, Len: length}}
 	}
 	layout := func(precondition part, protocolAt, portsAt uint32) quotedPacket {
-		hasProtocol := compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k))
-		isFromServicePort := compare(load(portsAt, portBytes, regFirst), expr.CmpOpEq, bigEndian(k.Address.Port())...)
-		clientAddress := load(f.sourceOffset+f.addressType.Bytes, f.addressType.Bytes, regFirst) // the destination follows the source
+		hasProtocol := first.Compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k))
+		isFromServicePort := first.Compare(load(portsAt, portBytes, regFirst), expr.CmpOpEq, nft.BigEndian(k.Address.Port())...)
+		clientAddress := load(f.SourceOffset+f.AddressType.Bytes, f.AddressType.Bytes, regFirst) // the destination follows the source
 		clientPort := load(portsAt+portBytes, portBytes, f.regAfterAddress())
 		return quotedPacket{
 			matches:  slices.Concat(precondition, hasProtocol, isFromServicePort),
 			receiver: clientFields{clientAddress, clientPort},
 		}
 	}
-	headerBytes := f.sourceOffset + 2*f.addressType.Bytes // an IP header ends with its two addresses
-	if f.isIPv4() {
+	headerBytes := f.SourceOffset + 2*f.AddressType.Bytes // an IP header ends with its two addresses
+	if f.IsIPv4() {
 		return []quotedPacket{layout(nil, protocol4At, headerBytes)}
 	}
 	all := []quotedPacket{layout(nil, protocol6At, headerBytes)}
 	// A large UDP response may have a fragment header, whose first byte then holds the protocol number.
 	if k.Transport == model.UDP {
-		isFragment := compare(load(protocol6At, 1, regFirst), expr.CmpOpEq, unix.IPPROTO_FRAGMENT)
+		isFragment := first.Compare(load(protocol6At, 1, regFirst), expr.CmpOpEq, unix.IPPROTO_FRAGMENT)
 		all = append(all, layout(isFragment, headerBytes, headerBytes+fragmentBytes))
 	}
 	return all

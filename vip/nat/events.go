@@ -4,6 +4,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"headgate/vip/conntrack"
+	"headgate/vip/nft"
 )
 
 // While any program listens to conntrack events, the kernel builds a message for every state change of every connection, even if a
@@ -40,7 +41,7 @@ func (t *table) addEventMaskRule(addRule func(...part), events uint32, condition
 
 func setEvents(events uint32) part {
 	return part{
-		&expr.Immediate{Register: regFirst, Data: nativeEndian(events)},
+		&expr.Immediate{Register: regFirst, Data: nft.NativeEndian(events)},
 		&expr.Ct{Key: expr.CtKeyEVENTMASK, Register: regFirst, SourceRegister: true},
 	}
 }
@@ -51,15 +52,15 @@ func setEvents(events uint32) part {
 //
 // A mask that a rule sets already applies to the current packet, because the kernel emits a packet's events after its last chain.
 func (t *table) addStateEventRules(addRule func(...part)) {
-	hasFIN := tcpFlags(finFlag, expr.CmpOpNeq, 0)
+	hasFIN := tcpFlags(nft.FIN, expr.CmpOpNeq, 0)
 	if t.limitsEvents {
-		hasNeitherSYNNorFIN := tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0)
-		addRule(hasNeitherSYNNorFIN, setEvents(stateEvents), accept())
+		hasNeitherSYNNorFIN := tcpFlags(nft.SYN|nft.FIN, expr.CmpOpEq, 0)
+		addRule(hasNeitherSYNNorFIN, setEvents(stateEvents), nft.Accept())
 		// All hosts serve the addresses in t.ecmpAddresses at once, so a connection's two directions may pass through different hosts. Each
 		// host must therefore report every FIN.
 		for _, addresses := range t.ecmpAddresses {
 			toSpreadAddress := addresses.matches(ct(expr.CtKeyDST))
-			addRule(hasFIN, toSpreadAddress, setEvents(stateEvents), unmarkFlow(conntrack.Active), accept())
+			addRule(hasFIN, toSpreadAddress, setEvents(stateEvents), unmarkFlow(conntrack.Active), nft.Accept())
 		}
 	}
 	// Any other FIN reduces the mask to openEvents, which suppresses the event for that FIN. The rule also clears the bit conntrack.Active in

@@ -7,6 +7,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/vip/dsr"
+	"headgate/vip/nft"
 )
 
 // clientFields holds the nftables expressions that load a client's address and port from a packet. If port is nil, only the address is
@@ -15,7 +16,7 @@ type clientFields struct{ address, port part }
 
 // The port is loaded directly after the address, so that one hash covers both.
 func (f family) sender() clientFields {
-	return clientFields{f.loadIP(source, regFirst), loadPort(source, f.regAfterAddress())}
+	return clientFields{first.Address(f.Family, source), nft.Register(f.regAfterAddress()).Port(source)}
 }
 
 func setMeta(key expr.MetaKey, value part) part {
@@ -28,7 +29,7 @@ func constant(value ...byte) part { return part{&expr.Immediate{Register: regFir
 // priority field. Later expressions use that field as a map key. They do not use the hash directly, because a bare hash has no data type,
 // and the nft command cannot load a saved rule that looks up such a value.
 func (f family) hash(c clientFields, modulus, offset uint32) part {
-	length := f.addressType.Bytes
+	length := f.AddressType.Bytes
 	if c.port != nil {
 		length += 4 // the port fills a whole register
 	}

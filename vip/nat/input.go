@@ -26,11 +26,11 @@ const (
 // recordPort returns a rule that adds the destination port of an incoming TCP connection to a set. It is meant for chains of the type
 // nat, which see only the first packet of a connection.
 func (t *table) recordPort(set string) part {
-	toPoolAddress := inSet(t.loadIP(destination, regFirst), pooledSet)
+	toPoolAddress := first.InSet(first.Address(t.Family, destination), pooledSet)
 	isFirstSYN := syn(expr.CmpOpEq)
-	fromOtherHost := isLocal(source, expr.CmpOpNeq)
+	fromOtherHost := first.IsLocal(source, expr.CmpOpNeq)
 	addToSet := part{&expr.Dynset{SrcRegKey: regFirst, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: portRecordTimeout}}
-	return slices.Concat(toPoolAddress, isFirstSYN, fromOtherHost, loadPort(destination, regFirst), addToSet)
+	return slices.Concat(toPoolAddress, isFirstSYN, fromOtherHost, first.Port(destination), addToSet)
 }
 
 func (t *table) writeInput() {
@@ -42,7 +42,7 @@ func (t *table) writeInput() {
 	addRule := t.resetBaseChain("delivered", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-10)
 	addRule(t.recordPort(portsAfterFirewall))
 	// Connections to local processes are not replicated to other hosts, so the kernel only has to report the events that flow loggers use.
-	t.addEventMaskRule(addRule, loggedEvents, inSet(t.loadIP(destination, regFirst), allVIPsSet))
+	t.addEventMaskRule(addRule, loggedEvents, first.InSet(first.Address(t.Family, destination), allVIPsSet))
 }
 
 // BlockedPorts returns the TCP ports that clients have recently tried, but on which no connection got past the firewalls. The address

@@ -34,7 +34,7 @@ func (t *table) commitRaw(messages ...rawMessage) error {
 	}
 	batch := []netlink.Message{batchMarker(unix.NFNL_MSG_BATCH_BEGIN)}
 	for _, m := range messages {
-		nfgenmsg := []byte{byte(t.nft.Family), unix.NFNETLINK_V0, 0, 0}
+		nfgenmsg := []byte{byte(t.TableFamily), unix.NFNETLINK_V0, 0, 0}
 		batch = append(batch, netlink.Message{
 			Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | m.kind, Flags: netlink.Request},
 			Data:   append(nfgenmsg, slices.Concat(m.attributes...)...),
@@ -70,7 +70,7 @@ type rawRule struct {
 
 func (r *rawRule) add(f family, parts ...part) {
 	for _, e := range slices.Concat(parts...) {
-		encoded, err := expr.Marshal(byte(f.nft.Family), e)
+		encoded, err := expr.Marshal(byte(f.TableFamily), e)
 		r.expressions = append(r.expressions, nfnetlink.Nested(unix.NFTA_LIST_ELEM, encoded))
 		r.err = cmp.Or(r.err, err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"headgate/vip/conntrack"
 	"headgate/vip/drain"
+	"headgate/vip/nft"
 )
 
 const (
@@ -24,8 +25,8 @@ const (
 type addrRange struct{ first, last netip.Addr }
 
 func (r addrRange) matches(address part) part {
-	atLeastFirst := compare(address, expr.CmpOpGte, r.first.AsSlice()...)
-	atMostLast := compare(address, expr.CmpOpLte, r.last.AsSlice()...)
+	atLeastFirst := first.Compare(address, expr.CmpOpGte, r.first.AsSlice()...)
+	atMostLast := first.Compare(address, expr.CmpOpLte, r.last.AsSlice()...)
 	return append(atLeastFirst, atMostLast...)
 }
 
@@ -82,13 +83,13 @@ func (t *table) writeSNATToVIP() {
 	t.writeSpreadSNAT()
 	addRule := t.resetChain(&nftables.Chain{Name: "movable"}) // gets the connections whose backend can reply to the VIP
 	for _, addresses := range t.ecmpAddresses {
-		addRule(addresses.matches(ct(expr.CtKeyDST)), goTo(spreadChain))
+		addRule(addresses.matches(ct(expr.CtKeyDST)), nft.GoTo(spreadChain))
 	}
 	// The remaining VIPs are not spread, so this host has their ports to itself.
-	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16, keepFreePort))
+	addRule(first.Protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16, keepFreePort))
 	addRule(isUDPFromPrivilegedPort(), t.snatToVIP(1, math.MaxUint16, keepFreePort))
 	// For other UDP flows, set only the source address, which is the original destination, and let the kernel choose the port.
-	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.nft.Family), RegAddrMin: regFirst}})
+	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.TableFamily), RegAddrMin: regFirst}})
 }
 
 func (t *table) writeSpreadSNAT() {
@@ -96,20 +97,16 @@ func (t *table) writeSpreadSNAT() {
 	lowest, highest := t.sourcePortRange[0], t.sourcePortRange[1]
 	if lowest == 0 {
 		// SetPorts has not been called yet. Use the host's own address instead, and count the connection as one that a failover would break.
-		addRule(count(unprotectedCounter), goTo(masqueradeChain))
+		addRule(nft.Count(unprotectedCounter), nft.GoTo(masqueradeChain))
 		return
 	}
 	// A client that reuses its port must not get the same source port again, because the host that sees the replies may still have the entry
 	// of its previous connection.
-	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowest, highest, randomPort))
-	addRule(protocol(unix.IPPROTO_UDP), t.snatToVIP(lowest, highest, keepFreePort))
+	addRule(first.Protocol(unix.IPPROTO_TCP), t.snatToVIP(lowest, highest, randomPort))
+	addRule(first.Protocol(unix.IPPROTO_UDP), t.snatToVIP(lowest, highest, keepFreePort))
 }
 
-func hasDrainMark(kind uint32) part {
-	mark := meta(expr.MetaKeyMARK, regFirst)
-	mask, xor := nativeEndian(markBits), nativeEndian(0)
-	return compare(masked(mark, mask, xor), expr.CmpOpEq, nativeEndian(kind)...)
-}
+func hasDrainMark(kind uint32) part { return first.MarkBitsAre(markBits, kind) }
 
 // writeClassification writes the chain that tells whether a packet to a routed address belongs to a connection of this host.
 //
@@ -117,27 +114,26 @@ func hasDrainMark(kind uint32) part {
 func (t *table) writeClassification() {
 	const localFlow = 0 // the mark with none of vip/drain's bits
 	addRule := t.resetChain(&nftables.Chain{Name: classificationChain})
-	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
-	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
+	tracked := first.AnyBit(ct(expr.CtKeySTATUS), confirmed)
 	isRetired := compareFlowMark(conntrack.AllBits, expr.CmpOpEq, conntrack.RetiredFlow)
-	addRule(isRetired, setDrainMark(drain.RetiredFlow), returnToCaller)
-	addRule(isServiceFlow(), setDrainMark(localFlow), returnToCaller)
-	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller) // Any other TCP connection stays Unclassified, for the socket lookup.
-	addRule(tracked, setDrainMark(localFlow), returnToCaller)
+	addRule(isRetired, setDrainMark(drain.RetiredFlow), nft.Return())
+	addRule(isServiceFlow(), setDrainMark(localFlow), nft.Return())
+	addRule(tracked, first.Protocol(unix.IPPROTO_TCP), nft.Return()) // Any other TCP connection stays Unclassified, for the socket lookup.
+	addRule(tracked, setDrainMark(localFlow), nft.Return())
 	// Conntrack says nothing about ICMP and untracked packets, so leave their mark alone.
-	addRule(protocol(t.icmpProtocol), returnToCaller)
-	addRule(ctState(expr.CtStateBitUNTRACKED), returnToCaller)
-	isToServiceAddress := inSet(t.loadServiceKey(destination), serviceSet)
+	addRule(first.Protocol(t.ICMP), nft.Return())
+	addRule(ctState(expr.CtStateBitUNTRACKED), nft.Return())
+	isToServiceAddress := first.InSet(t.loadServiceKey(destination), serviceSet)
 	for _, isToService := range []part{isToServiceAddress, t.toForwardedWildcardService()} {
 		// The calling chain still applies the service's allow-list of client IPs, and direct server return.
-		addRule(isToService, setDrainMark(drain.UnknownFlow), returnToCaller)
+		addRule(isToService, setDrainMark(drain.UnknownFlow), nft.Return())
 	}
 	// The packet is for no service. On a VIP from the configuration, it may be for a local program, so it stays Unclassified if it has a
 	// socket.
-	addRule(t.destinationNotIn(pooledSet), hasSocket(), returnToCaller)
+	addRule(t.destinationNotIn(pooledSet), first.HasSocket(), nft.Return())
 	// Otherwise it may be a backend's reply, if its destination port is one that NAT uses as a source port. Accept it here, because the
 	// calling chain drops packets that are for no service. That opens no port: vip/drain only offers the packet to the other hosts. If none
 	// takes it, the packet comes back without the mark, and is filtered like any other.
-	isToNATSourcePort := compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...)
-	addRule(isToNATSourcePort, setDrainMark(drain.PossibleReply), accept())
+	isToNATSourcePort := first.Compare(first.Port(destination), expr.CmpOpGte, nft.BigEndian(lowestPort)...)
+	addRule(isToNATSourcePort, setDrainMark(drain.PossibleReply), nft.Accept())
 }

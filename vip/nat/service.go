@@ -17,6 +17,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/vip/conntrack"
 	"headgate/vip/drain"
+	"headgate/vip/nft"
 )
 
 const (
@@ -67,7 +68,7 @@ func protocolOf(k forward.Key) byte {
 // bytes. A service on the wildcard address, such as 0.0.0.0, has no address in its key, and belongs in separate sets and maps. Append
 // suffix to the name of a set or map to get the right one.
 func serviceSetKey(k forward.Key) (key []byte, suffix string) {
-	key = slices.Concat([]byte{protocolOf(k), 0, 0, 0}, bigEndian(k.Address.Port()), []byte{0, 0})
+	key = slices.Concat([]byte{protocolOf(k), 0, 0, 0}, nft.BigEndian(k.Address.Port()), []byte{0, 0})
 	if k.Address.Addr().IsUnspecified() {
 		return key, wildcardSuffix
 	}
@@ -76,7 +77,7 @@ func serviceSetKey(k forward.Key) (key []byte, suffix string) {
 
 // slotMapValue encodes a backend as a value of the map from slots to backends: the address, and the port padded to 4 bytes.
 func slotMapValue(p netip.AddrPort) []byte {
-	return slices.Concat(p.Addr().AsSlice(), bigEndian(p.Port()), []byte{0, 0})
+	return slices.Concat(p.Addr().AsSlice(), nft.BigEndian(p.Port()), []byte{0, 0})
 }
 
 func parseSlotMapValue(value []byte) netip.AddrPort {
@@ -106,7 +107,7 @@ func (t *table) writeService(s *forward.Service) {
 	// empty that chain first. It is refilled after the last service has been written.
 	t.clearAffinityChain()
 	for _, objectKind := range serviceCounters() {
-		t.conn.AddObj(&nftables.CounterObj{Table: t.nft, Name: serviceObjectName(s.Key, objectKind)})
+		t.conn.AddObj(&nftables.CounterObj{Table: t.nftTable, Name: serviceObjectName(s.Key, objectKind)})
 	}
 	sets := append(t.writeServiceScreen(s), t.writePick(s)...)
 	for _, oldSet := range old.sets {
@@ -146,14 +147,14 @@ func (t *table) deleteService(k forward.Key) {
 		t.deleteElements(set+suffix, nftables.SetElement{Key: key})
 	}
 	for _, objectKind := range []string{"screen", "pick"} {
-		t.conn.DelChain(&nftables.Chain{Table: t.nft, Name: serviceObjectName(k, objectKind)})
+		t.conn.DelChain(&nftables.Chain{Table: t.nftTable, Name: serviceObjectName(k, objectKind)})
 	}
 	t.eraseDirect(k)
 	for _, set := range t.services[k].sets {
 		t.conn.DelSet(t.set(set))
 	}
 	for _, objectKind := range serviceCounters() {
-		t.conn.DeleteObject(&nftables.CounterObj{Table: t.nft, Name: serviceObjectName(k, objectKind)})
+		t.conn.DeleteObject(&nftables.CounterObj{Table: t.nftTable, Name: serviceObjectName(k, objectKind)})
 	}
 	t.transactionWeight += 10 * ruleWeight
 	delete(t.services, k)
@@ -162,13 +163,13 @@ func (t *table) deleteService(k forward.Key) {
 // writeServiceScreen returns the names of the sets that the chain uses.
 func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 	addRule := t.resetChain(&nftables.Chain{Name: serviceObjectName(s.Key, "screen")})
-	addRule(isReply(), count(serviceObjectName(s.Key, "out")), accept())
+	addRule(isReply(), nft.Count(serviceObjectName(s.Key, "out")), nft.Accept())
 	if s.Restricted {
 		set := serviceObjectName(s.Key, "sources")
-		t.addSet(&nftables.Set{Name: set, KeyType: t.addressType, Interval: true})
+		t.addSet(&nftables.Set{Name: set, KeyType: t.AddressType, Interval: true})
 		t.conn.FlushSet(t.set(set))
 		t.addElements(set, intervalElements(s.Sources)...)
-		addRule(notInSet(t.loadIP(source, regFirst), set), count(serviceObjectName(s.Key, "denied")), drop())
+		addRule(first.NotInSet(first.Address(t.Family, source), set), nft.Count(serviceObjectName(s.Key, "denied")), nft.Drop())
 		sets = append(sets, set)
 	}
 	sets = append(sets, t.writeDirect(s, addRule)...)
@@ -176,10 +177,10 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 		// Invalid and untracked packets are not translated, and would reach the host itself, so drop them. The exception is a TCP packet
 		// that is marked as UnknownFlow. It may belong to a connection of another gateway host, and vip/drain passes it on.
 		untranslated := ctState(expr.CtStateBitINVALID | expr.CtStateBitUNTRACKED)
-		addRule(untranslated, protocol(unix.IPPROTO_TCP), hasDrainMark(drain.UnknownFlow), accept())
-		addRule(untranslated, drop())
+		addRule(untranslated, first.Protocol(unix.IPPROTO_TCP), hasDrainMark(drain.UnknownFlow), nft.Accept())
+		addRule(untranslated, nft.Drop())
 	}
-	addRule(count(serviceObjectName(s.Key, "in")), accept())
+	addRule(nft.Count(serviceObjectName(s.Key, "in")), nft.Accept())
 	return sets
 }
 
@@ -209,13 +210,13 @@ func (t *table) writePick(s *forward.Service) []string {
 	addRule := t.resetChain(&nftables.Chain{Name: serviceObjectName(s.Key, "pick")})
 	if s.Local { // a local process serves the port, so there is nothing to translate
 		addRule(t.recordPort(portsBeforeFirewall))
-		addRule(count(serviceObjectName(s.Key, "connections")), accept())
+		addRule(nft.Count(serviceObjectName(s.Key, "connections")), nft.Accept())
 		return nil
 	}
 	slotMap := t.createSlotMap(s)
 	sets := []string{slotMap}
 
-	addRule(count(serviceObjectName(s.Key, "connections")), markFlow(conntrack.Mark))
+	addRule(nft.Count(serviceObjectName(s.Key, "connections")), markFlow(conntrack.Mark))
 	// A second bit, conntrack.Active, selects the source address that the backend sees. With the bit, that may be the virtual IP address.
 	// Without it, source NAT uses the host's own address, which is what a service with Masquerade asks for.
 	if !s.Masquerade {
@@ -227,10 +228,10 @@ func (t *table) writePick(s *forward.Service) []string {
 
 	clientAddressAndPort := t.sender()
 	hashIntoPriority := t.slotHash(s, clientAddressAndPort, s.SlotCount())
-	loadSlot := slices.Concat(hashIntoPriority, meta(expr.MetaKeyPRIORITY, regFirst))
+	loadSlot := slices.Concat(hashIntoPriority, first.Meta(expr.MetaKeyPRIORITY))
 	// The lookup leaves the backend's address in regFirst, and its port in the register after the address.
 	loadBackend := lookupInMap(loadSlot, slotMap, regFirst)
-	transport := protocol(protocolOf(s.Key))
+	transport := first.Protocol(protocolOf(s.Key))
 	addRule(transport, loadBackend, t.dnatFromRegisters(regFirst, t.regAfterAddress()))
 
 	// The last rule is reached only if the slot has no backend.
@@ -238,13 +239,13 @@ func (t *table) writePick(s *forward.Service) []string {
 	if s.Transport == model.UDP {
 		refuse = part{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: t.portUnreachableCode}}
 	}
-	addRule(transport, count(serviceObjectName(s.Key, "refused")), refuse)
+	addRule(transport, nft.Count(serviceObjectName(s.Key, "refused")), refuse)
 	return sets
 }
 
 func (t *table) createSlotMap(s *forward.Service) string {
 	name := slotMapName(s)
-	backendType := nftables.MustConcatSetType(t.addressType, nftables.TypeInetService)
+	backendType := nftables.MustConcatSetType(t.AddressType, nftables.TypeInetService)
 	t.addSet(&nftables.Set{
 		Name: name, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: backendType,
 		Size: 2 * uint32(s.SlotCount()), // room for the old and the new element of every slot, which one transaction deletes and adds
@@ -259,22 +260,22 @@ func (t *table) pickByAffinity(s *forward.Service, addRule func(...part)) []stri
 	addressMap, portMap := names[0], names[1]
 	createMap := func(name string, valueType nftables.SetDatatype) {
 		t.addSet(&nftables.Set{
-			Name: name, KeyType: t.addressType, IsMap: true, DataType: valueType, Dynamic: true, HasTimeout: true, Size: maxClients,
+			Name: name, KeyType: t.AddressType, IsMap: true, DataType: valueType, Dynamic: true, HasTimeout: true, Size: maxClients,
 		})
 	}
-	createMap(addressMap, t.addressType)
+	createMap(addressMap, t.AddressType)
 	createMap(portMap, nftables.TypeInetService)
 
 	// Load the port first, because each lookup overwrites regFirst with the client IP.
-	loadClientIP := t.loadIP(source, regFirst)
+	loadClientIP := first.Address(t.Family, source)
 	loadBackendPort := lookupInMap(loadClientIP, portMap, regSpare)
 	loadBackendIP := lookupInMap(loadClientIP, addressMap, regFirst)
-	addRule(protocol(protocolOf(s.Key)), loadBackendPort, loadBackendIP, t.dnatFromRegisters(regFirst, regSpare))
+	addRule(first.Protocol(protocolOf(s.Key)), loadBackendPort, loadBackendIP, t.dnatFromRegisters(regFirst, regSpare))
 	return []string{addressMap, portMap}
 }
 
 func (t *table) dnatFromRegisters(addressRegister, portRegister uint32) part {
-	return part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.nft.Family), RegAddrMin: addressRegister, RegProtoMin: portRegister}}
+	return part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.TableFamily), RegAddrMin: addressRegister, RegProtoMin: portRegister}}
 }
 
 // oldBackends has the previous backend of each slot, and is nil if the map is empty. A slot without a backend has no element in the map, so
@@ -286,7 +287,7 @@ func (t *table) writeSlots(s *forward.Service, oldBackends []netip.AddrPort) {
 		if oldBackends != nil && newBackends != nil && oldBackends[i] == newBackends[i] {
 			continue
 		}
-		slotKey := nativeEndian(firstSlot + uint32(i))
+		slotKey := nft.NativeEndian(firstSlot + uint32(i))
 		if oldBackends != nil && oldBackends[i].IsValid() {
 			deleted = append(deleted, nftables.SetElement{Key: slotKey})
 		}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/vip/conntrack"
+	"headgate/vip/nft"
 )
 
 // masqueradeChain makes the host's own address the NAT source.
@@ -36,18 +37,18 @@ func SourcePorts(f conntrack.Flow) int {
 // one of at most 511 similar ports, and drops further flows. Devices send syslog, NTP and IKE from such ports. Their range must include the
 // low ports, so that a free one is kept.
 func isUDPFromPrivilegedPort() part {
-	return append(protocol(unix.IPPROTO_UDP), compare(loadPort(source, regFirst), expr.CmpOpLt, bigEndian(firstUnprivileged)...)...)
+	return append(first.Protocol(unix.IPPROTO_UDP), first.Compare(first.Port(source), expr.CmpOpLt, nft.BigEndian(firstUnprivileged)...)...)
 }
 
 func loadPortRange(lowest, highest uint16) part {
 	return part{
-		&expr.Immediate{Register: regSpare, Data: bigEndian(lowest)}, &expr.Immediate{Register: regSpare + 1, Data: bigEndian(highest)},
+		&expr.Immediate{Register: regSpare, Data: nft.BigEndian(lowest)}, &expr.Immediate{Register: regSpare + 1, Data: nft.BigEndian(highest)},
 	}
 }
 
 func (t *table) snatToVIP(lowest, highest uint16, choice portChoice) part {
 	return slices.Concat(ct(expr.CtKeyDST), loadPortRange(lowest, highest), part{&expr.NAT{
-		Type: expr.NATTypeSourceNAT, Family: uint32(t.nft.Family), RegAddrMin: regFirst, RegProtoMin: regSpare, RegProtoMax: regSpare + 1,
+		Type: expr.NATTypeSourceNAT, Family: uint32(t.TableFamily), RegAddrMin: regFirst, RegProtoMin: regSpare, RegProtoMax: regSpare + 1,
 		FullyRandom: choice == randomPort,
 	}})
 }

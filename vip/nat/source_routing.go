@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/vip/nft"
+
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
@@ -47,7 +49,7 @@ type sourceRouting struct {
 
 func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	var plan sourceRouting
-	rules, err := netlink.RuleList(int(f.nft.Family)) // nftables and netlink use the same numbers for IPv4 and IPv6
+	rules, err := netlink.RuleList(int(f.TableFamily)) // nftables and netlink use the same numbers for IPv4 and IPv6
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
 		return plan, nil // the kernel has no policy routing
 	} else if err != nil {
@@ -162,7 +164,7 @@ func (plan *sourceRouting) apply() error {
 
 func setMark(value uint32) part {
 	return part{
-		&expr.Immediate{Register: regFirst, Data: nativeEndian(value)},
+		&expr.Immediate{Register: regFirst, Data: nft.NativeEndian(value)},
 		&expr.Meta{Key: expr.MetaKeyMARK, Register: regFirst, SourceRegister: true},
 	}
 }
@@ -174,16 +176,16 @@ func (t *table) writeRoutingMarks() {
 	const name = "routing"
 	afterDNAT := *nftables.ChainPriorityNATDest + 30
 	addRule := t.resetBaseChain(name, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterDNAT)
-	unmarked := compare(meta(expr.MetaKeyMARK, regFirst), expr.CmpOpEq, nativeEndian(0)...)
+	unmarked := first.Compare(first.Meta(expr.MetaKeyMARK), expr.CmpOpEq, nft.NativeEndian(0)...)
 	const originalDirection = 0 // IP_CT_DIR_ORIGINAL
-	isRequest := compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, originalDirection)
+	isRequest := first.Compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, originalDirection)
 	requestedVIP := ct(expr.CtKeyDST)
 	for number, network := range t.sourceRouted {
 		addRule(isReply(), isServiceFlow(), unmarked, inNetwork(requestedVIP, network), setMark(networkMark(number)))
-		addRule(isRequest, isServiceFlow(), unmarked, inNetwork(t.loadIP(source, regFirst), network), setMark(requestMark))
+		addRule(isRequest, isServiceFlow(), unmarked, inNetwork(first.Address(t.Family, source), network), setMark(requestMark))
 	}
 	if len(t.sourceRouted) == 0 {
-		t.conn.DelChain(&nftables.Chain{Table: t.nft, Name: name})
+		t.conn.DelChain(&nftables.Chain{Table: t.nftTable, Name: name})
 	}
 }
 
@@ -192,8 +194,8 @@ func (t *table) writeRoutingMarks() {
 func (t *table) unmarkRouted(addRule func(...part)) {
 	if len(t.sourceRouted) > 0 {
 		// Match if mark &^ networkBits == markBits.
-		markWithoutNetwork := masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^uint32(networkBits)), nativeEndian(0))
-		hasRoutingMark := compare(markWithoutNetwork, expr.CmpOpEq, nativeEndian(markBits)...)
+		markWithoutNetwork := first.Masked(first.Meta(expr.MetaKeyMARK), nft.NativeEndian(^uint32(networkBits)), nft.NativeEndian(0))
+		hasRoutingMark := first.Compare(markWithoutNetwork, expr.CmpOpEq, nft.NativeEndian(markBits)...)
 		addRule(hasRoutingMark, setMark(0))
 	}
 }

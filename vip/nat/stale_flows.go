@@ -5,6 +5,7 @@ import (
 
 	"headgate/vip/conntrack"
 	"headgate/vip/drain"
+	"headgate/vip/nft"
 )
 
 // To nftables, a listener that is bound to a VIP looks like a connection, so only conntrack can tell that a packet belongs to another host.
@@ -14,17 +15,17 @@ import (
 const offeredFlow = conntrack.Stale | conntrack.Offered
 
 func compareFlowMark(mask uint32, op expr.CmpOp, bits uint32) part {
-	return compare(masked(ct(expr.CtKeyMARK), nativeEndian(mask), nativeEndian(0)), op, nativeEndian(bits)...)
+	return first.CompareBits(ct(expr.CtKeyMARK), mask, op, bits)
 }
 
 // detectStaleFlows may drop several resets, because the kernel filters a whole batch of packets before it delivers the first. If no other
 // host has the connection, the client's next packet gets its reset.
 func (t *table) detectStaleFlows(addOutputRule func(...part)) {
 	const assured = 1 << 2 // IPS_ASSURED: this host has completed a handshake
-	fromVIP := inSet(t.loadIP(source, regFirst), drainableSet)
-	fromService := inSet(t.loadServiceKey(source), serviceSet)
-	addOutputRule(tcpFlags(resetFlag|ackFlag, expr.CmpOpEq, resetFlag), fromVIP, fromService, anyBit(ct(expr.CtKeySTATUS), assured),
-		compareFlowMark(offeredFlow, expr.CmpOpNeq, offeredFlow), setFlowMark(offeredFlow, conntrack.Stale), drop())
+	fromVIP := first.InSet(first.Address(t.Family, source), drainableSet)
+	fromService := first.InSet(t.loadServiceKey(source), serviceSet)
+	addOutputRule(tcpFlags(nft.RST|nft.ACK, expr.CmpOpEq, nft.RST), fromVIP, fromService, first.AnyBit(ct(expr.CtKeySTATUS), assured),
+		compareFlowMark(offeredFlow, expr.CmpOpNeq, offeredFlow), setFlowMark(offeredFlow, conntrack.Stale), nft.Drop())
 }
 
 func (t *table) passStaleFlowsOn(addPreroutingRule func(...part)) {

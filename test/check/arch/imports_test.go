@@ -37,7 +37,7 @@ var forbiddenImports = map[string]string{
 	"gateway/nginxconf": "gateway/compose gateway/claim gateway/snapshot",
 	"gateway/luastate":  "gateway/claim gateway/snapshot",
 	// The process that manages the virtual IPs must work without the main daemon and without Kubernetes.
-	"daemon/vipd":      "ops sync/reconcile sync/status sync/source",
+	"daemon/vipd":      "daemon ops sync/reconcile sync/status sync/source",
 	"daemon/forwarder": "daemon ops sync/reconcile sync/status sync/source",
 	// The reconcile loop uses these packages only through interfaces that it defines itself.
 	"sync/reconcile": "sync/status sync/source sync/stream sync/backend api vip",
@@ -130,8 +130,9 @@ func importViolation(importer, imported string) string {
 	// A package may import its own subpackages, even if forbiddenImports covers them. For example, one translator must not import another
 	// translator, but may import the packages below its own folder.
 	isOwnSubpackage := inFolder(path, importer)
+	isPartOfVIPProcess := importer == "daemon/vipd" && path == "daemon/forwarder"
 	for folder, forbidden := range forbiddenImports {
-		if inFolder(importer, folder) && inAnyFolder(path, forbidden) && !isOwnSubpackage {
+		if inFolder(importer, folder) && inAnyFolder(path, forbidden) && !isOwnSubpackage && !isPartOfVIPProcess {
 			return fmt.Sprintf("%s is kept apart from %s", folder, forbidden)
 		}
 	}
