@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"headgate/vip/nft"
-
 	"github.com/google/nftables"
+
+	"headgate/vip/nft"
 )
 
 // This package owns the whole table.

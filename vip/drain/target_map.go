@@ -5,10 +5,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"headgate/vip/nft"
-
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+
+	"headgate/vip/nft"
 )
 
 // One nftables map has the target of each VIP: the host that gets the packets of unknown connections. A lookup fills several registers.

@@ -4,11 +4,11 @@ import (
 	"slices"
 	"time"
 
-	"headgate/vip/nft"
-
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"headgate/vip/nft"
 )
 
 // Routers may send a connection's packet to a gateway host that does not have the connection. That host then starts a "search": it sends

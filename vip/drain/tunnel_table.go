@@ -10,11 +10,11 @@ import (
 	"strconv"
 	"time"
 
-	"headgate/vip/nft"
-
 	"github.com/google/nftables"
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
+
+	"headgate/vip/nft"
 )
 
 // ringTable names the nftables table, one for each IP family, that passes misdirected packets around the ring of gateway hosts.

@@ -3,9 +3,9 @@ package nat
 import (
 	"slices"
 
-	"headgate/vip/nft"
-
 	"github.com/google/nftables/expr"
+
+	"headgate/vip/nft"
 )
 
 // confirmed is IPS_CONFIRMED in a flow's status: conntrack has seen the flow before this packet.

@@ -7,12 +7,12 @@ import (
 	"net/netip"
 	"slices"
 
-	"headgate/vip/nft"
-
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"headgate/vip/nft"
 )
 
 // This file makes forwarded services work on hosts whose administrator has written a source routing rule for the network of a virtual IP

@@ -22,7 +22,11 @@ type Register uint32
 // field, so the value is used to compute the field's offset.
 type End uint32
 
-const Source, Destination End = 0, 1
+// The two ends.
+const (
+	Source End = iota
+	Destination
+)
 
 // Family has what differs between the rules for IPv4 and IPv6.
 type Family struct {
@@ -32,18 +36,22 @@ type Family struct {
 	ICMP         byte   // the protocol number
 }
 
+// IPv4 has the offsets of RFC 791.
 func IPv4() Family {
 	return Family{TableFamily: nftables.TableFamilyIPv4, AddressType: nftables.TypeIPAddr, SourceOffset: 12, ICMP: unix.IPPROTO_ICMP}
 }
 
+// IPv6 has the offsets of RFC 8200.
 func IPv6() Family {
 	return Family{TableFamily: nftables.TableFamilyIPv6, AddressType: nftables.TypeIP6Addr, SourceOffset: 8, ICMP: unix.IPPROTO_ICMPV6}
 }
 
 func (f Family) IsIPv4() bool { return f.TableFamily == nftables.TableFamilyIPv4 }
 
+// NativeEndian encodes a value from the metadata of a packet, such as its mark.
 func NativeEndian(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
 
+// BigEndian encodes a value from a header, such as a port.
 func BigEndian(n uint16) []byte { return binary.BigEndian.AppendUint16(nil, n) }
 
 func (r Register) Meta(key expr.MetaKey) Part { return Part{&expr.Meta{Key: key, Register: uint32(r)}} }
@@ -99,7 +107,12 @@ func (r Register) Protocol(number byte) Part {
 }
 
 // The flags of TCP (RFC 9293 section 3.1).
-const FIN, SYN, RST, ACK = 0x01, 0x02, 0x04, 0x10
+const (
+	FIN = 0x01
+	SYN = 0x02
+	RST = 0x04
+	ACK = 0x10
+)
 
 // TCPFlags does not check the protocol.
 func (r Register) TCPFlags(mask byte, op expr.CmpOp, with byte) Part {
@@ -144,16 +157,22 @@ func (r Register) SetMarkBits(mask, bits uint32) Part {
 	return append(mark, &expr.Meta{Key: expr.MetaKeyMARK, Register: uint32(r), SourceRegister: true})
 }
 
+// Count adds the packet to a named counter.
 func Count(name string) Part {
 	return Part{&expr.Objref{Type: int(nftables.ObjTypeCounter), Name: name}}
 }
 
+// Accept ends this base chain. Later ones can still drop the packet.
 func Accept() Part { return Part{&expr.Verdict{Kind: expr.VerdictAccept}} }
 
+// Drop discards the packet without a response.
 func Drop() Part { return Part{&expr.Verdict{Kind: expr.VerdictDrop}} }
 
+// Return continues in the chain that has jumped here.
 func Return() Part { return Part{&expr.Verdict{Kind: expr.VerdictReturn}} }
 
+// GoTo continues in another chain, and does not return.
 func GoTo(chain string) Part { return Part{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}} }
 
+// Jump continues in another chain, and returns unless that has a verdict.
 func Jump(chain string) Part { return Part{&expr.Verdict{Kind: expr.VerdictJump, Chain: chain}} }
