@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"headgate/internal/textfile"
 )
 
 func writeConfigFile(t *testing.T, text string) string {
@@ -194,9 +196,9 @@ func TestBadValues(t *testing.T) {
 			"F:2: not YAML: an alias has no complete anchor before it: put a value that begins with * into quotes",
 		},
 		{"vip: {notify: /bin/page --token hunter2}", "F:1: vip.notify: found text, but expected a list: write its entries in [ ]"},
-		// The next two files are UTF-16. The first has a comment line and then "a: [". The second ends in the middle of a character.
-		{"#\x00\n\x00a\x00:\x00 \x00[\x00", "F:2: not YAML: did not find expected node content"},
-		{"\xff\xfea\x00:", "F:1: not YAML: it is binary data, UTF-32 or damaged UTF-16: save it as UTF-8 text"},
+		// The next two files are UTF-16. The first has a comment line and then "a: [". The second lacks the byte order mark.
+		{"\xff\xfe#\x00\n\x00a\x00:\x00 \x00[\x00", "F:2: not YAML: did not find expected node content"},
+		{"a\x00:\x00", "F:1: not YAML: it " + textfile.HasZeroBytes},
 		{"a: [", "F:1: not YAML: did not find expected node content"},
 		{"stateDir: /s\nproxy: mode: managed\n", "F:2: not YAML: mapping values are not allowed in this context"},
 		{"sslRedirect: true\n---\nsslRedirect: false", "F:2: more than one YAML document: keep one, without ---"},

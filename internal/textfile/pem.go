@@ -17,12 +17,15 @@ var (
 // Blocks returns all PEM blocks of a text. It skips text between blocks, and lines that begin with '#'.
 // pem.Decode would silently skip a damaged block, but Blocks returns an *Error.
 func Blocks(data []byte) ([]*pem.Block, error) {
-	// Decode converts the data to UTF-8 with LF line endings. It fails only because of NUL bytes, and returns the text even then.
 	// NUL bytes at the end are harmless, because some programs write the terminator of a C string. Any other NUL byte is an error.
 	text, nulErr := Decode(data)
 	text = bytes.TrimRight(text, "\x00")
 	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, nulErr
+	}
+	// UTF-8 that was appended to a file in UTF-16 decodes to other characters, which would be skipped as text between blocks.
+	if bytes.Contains(data, []byte("-----BEGIN ")) && bytes.IndexByte(bytes.TrimRight(data, "\x00"), 0) >= 0 {
+		return nil, &Error{lineAt(text, len(text)), "it mixes UTF-16 and UTF-8: save each part as UTF-8 before you join them"}
 	}
 	var blocks []*pem.Block
 	var openBlock []byte                   // nil between blocks

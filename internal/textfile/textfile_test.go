@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/pem"
+	"fmt"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -20,36 +21,38 @@ func encodeUTF16(order binary.AppendByteOrder, text string) string {
 func allEncodings(text string) []string {
 	var all []string
 	for _, end := range []string{"\n", "\r\n", "\r"} {
-		for _, mark := range []string{"", BOM} {
-			form := mark + strings.ReplaceAll(text, "\n", end)
-			all = append(all, form, encodeUTF16(binary.LittleEndian, form), encodeUTF16(binary.BigEndian, form))
-		}
+		form := strings.ReplaceAll(text, "\n", end)
+		all = append(all, form, BOM+form, encodeUTF16(binary.LittleEndian, BOM+form), encodeUTF16(binary.BigEndian, BOM+form))
 	}
 	return all
 }
 
-// Decode must handle a mix of encodings, as `cat a b` can produce.
-func TestDecodeOfAnyTwoFilesJoined(t *testing.T) {
+func TestDecodeOfTwoJoinedFilesWithOneEncoding(t *testing.T) {
 	const first, second = "a: Köln 😀\n\n# 上传为\n  b: c\n", "---\nd: e\n"
-	for _, a := range allEncodings(first) {
-		for _, b := range allEncodings(second) {
-			if got, err := Decode([]byte(a + b)); err != nil || string(got) != first+second {
-				t.Errorf("%q: got %q, %v", a+b, got, err)
-			}
+	for i, a := range allEncodings(first) {
+		data := a + allEncodings(second)[i]
+		if got, err := Decode([]byte(data)); err != nil || string(got) != first+second {
+			t.Errorf("%q: got %q, %v", data, got, err)
 		}
 	}
 }
 
-func TestDecodeReportsTheLineOfInvalidData(t *testing.T) {
-	start := encodeUTF16(binary.LittleEndian, BOM+"a\nb")
-	for data, line := range map[string]string{
-		start + "c":                     "line 2: ", // UTF-16 with an odd length
-		start + "\x00\xd8c\x00":         "line 2: ", // UTF-16 with an unpaired surrogate
-		"\xff\xfe\x00\x00a\x00\x00\x00": "line 1: ", // UTF-32
-		"\x00\x00\x00\x00":              "line 1: ", // binary data
+func TestDecodeKeepsLatin1(t *testing.T) {
+	if got, err := Decode([]byte(BOM + "K\xf6ln\r\n  " + BOM + "\xe4")); err != nil || string(got) != "K\xf6ln\n  \xe4" {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestDecodeNamesTheCausesOfZeroBytes(t *testing.T) {
+	for data, line := range map[string]int{
+		encodeUTF16(binary.LittleEndian, "a\nb"):            1,
+		encodeUTF16(binary.BigEndian, "a\nb"):               1,
+		"a\n" + encodeUTF16(binary.LittleEndian, BOM+"b\n"): 2,
+		"\xff\xfe\x00\x00a\x00\x00\x00":                     1, // UTF-32
 	} {
-		if _, err := Decode([]byte(data)); err == nil || !strings.HasPrefix(err.Error(), line) || !strings.Contains(err.Error(), "UTF-16") {
-			t.Errorf("%q: got %v, want an error about UTF-16 that starts with %q", data, err, line)
+		want := fmt.Sprintf("line %d: it has zero bytes, as in UTF-16 without a byte order mark", line)
+		if _, err := Decode([]byte(data)); err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%q: got %v, want %q", data, err, want)
 		}
 	}
 }
@@ -68,14 +71,22 @@ func TestPEMKeepsEveryBlock(t *testing.T) {
 		// Latin-1 text, a block that is commented out, and a trailing NUL byte.
 		"subject=K\xf6ln\n" + leaf + "# " + strings.ReplaceAll(pemBlock("old"), "\n", "\n# ") + "\n" + issuer + "\x00",
 	}
-	for _, a := range allEncodings(leaf) {
-		for _, b := range allEncodings(issuer) {
-			texts = append(texts, a+b)
-		}
-	}
-	for _, text := range texts {
+	for _, text := range append(texts, allEncodings(leaf+issuer)...) {
 		if got, err := PEM([]byte(text)); err != nil || string(got) != leaf+issuer {
 			t.Errorf("%q: got %q, %v", text, got, err)
+		}
+	}
+}
+
+func TestPEMInMixedEncodingsLosesNoBlockSilently(t *testing.T) {
+	leaf, issuer := pemBlock("l"), pemBlock("i")
+	for _, a := range allEncodings(leaf) {
+		for _, b := range allEncodings(issuer) {
+			isWide := func(text string) bool { return strings.Contains(text, "\x00") }
+			got, err := PEM([]byte(a + b))
+			if isWide(a) != isWide(b) && (err == nil || !strings.Contains(err.Error(), "UTF-16")) {
+				t.Errorf("%q: got %q, %v, want an error about UTF-16", a+b, got, err)
+			}
 		}
 	}
 }

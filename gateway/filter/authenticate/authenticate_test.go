@@ -1,6 +1,8 @@
 package authenticate
 
 import (
+	"cmp"
+	"encoding/base64"
 	"slices"
 	"strings"
 	"testing"
@@ -68,6 +70,25 @@ func TestPushedJSON(t *testing.T) {
 		filtertest.ExpectPushedJSON(t, got, `{"list":[{"policy":"shop/p","methods":[{`+want+`}]}]}`)
 		if len(w.Problems) > 0 {
 			t.Errorf("%s: %s", methodYAML, blocktest.FormatProblems(w.Problems))
+		}
+	}
+}
+
+func TestSigningSecretsKeepTheirBytes(t *testing.T) {
+	const key = "0123456789abcdef"
+	wide := strings.Join(strings.Split(key, ""), "\x00") + "\x00"
+	for _, c := range []struct{ name, stored, want, warning string }{
+		{name: "binary, with bytes that look like line breaks", stored: " \x01\r\n\x00\xfe\r" + key + "\n"},
+		{name: "Latin-1", stored: "\xf6" + key + "\r\n", want: "\xf6" + key},
+		{name: "UTF-16", stored: "\xff\xfe" + wide + "\r\x00\n\x00", want: key},
+		{name: "UTF-16 without a mark", stored: wide, warning: "UTF-16 without a byte order mark"},
+	} {
+		w := &blocktest.World{Secrets: map[string]map[string]string{"hook": {"secret": c.stored}}}
+		got := w.Pushed(t, Kind(), "- hmac: {secret: hook, style: github}")
+		want := base64.StdEncoding.EncodeToString([]byte(cmp.Or(c.want, c.stored)))
+		problems := blocktest.FormatProblems(w.Problems)
+		if !strings.Contains(string(got), `"`+want+`"`) || !strings.Contains(problems, c.warning) || c.warning == "" && len(w.Problems) > 0 {
+			t.Errorf("%s: got %s and the problems %q, want the key %s and %q", c.name, got, problems, want, c.warning)
 		}
 	}
 }

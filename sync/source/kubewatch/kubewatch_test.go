@@ -399,7 +399,7 @@ current-context: x
 		{"not base64", "users: [{user: {client-key-data: secret-token}}]", "not base64"},
 		{"a user twice", "users: [{name: u, user: {token: secret-token}}, {name: u, user: {token: secret-token}}]", "the same name"},
 		{"a proxy with a password", withProxyPassword, "proxy-url is invalid"},
-		{"UTF-16 without a BOM", "{\x00}\x00\r\x00\n\x00", "has no current-context"}, // is decoded to "{}", and then fails like the next case
+		{"UTF-16 without a BOM", "{\x00}\x00\r\x00\n\x00", "UTF-16 without a byte order mark"},
 		{"empty", "{}", "has no current-context: write the name of one of its contexts"},
 		{"context without cluster", contextWithoutCluster, "cannot be used"},
 		{"missing certificate", withMissingCA, "ca.crt"},

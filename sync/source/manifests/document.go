@@ -42,8 +42,8 @@ func (e *syntaxError) Error() string { return e.text }
 func parseDocuments(name string, content []byte) ([]document, error) {
 	content, err := textfile.Decode(content)
 	if encodingErr, ok := errors.AsType[*textfile.Error](err); ok {
-		// The encoding is broken, but content holds Decode's best attempt, so try to salvage the documents. If the text is still UTF-16, its
-		// ASCII characters alternate with zero bytes. Removing those bytes makes it readable.
+		// The salvaged documents keep their paths closed. In UTF-16, ASCII characters alternate with zero bytes, so they are readable
+		// without those.
 		salvaged, _ := yamlDocuments(bytes.ReplaceAll(content, []byte{0}, nil))
 		return salvaged, notYAML(encodingErr, rawDocument{}) // the error's line already counts from the start of the file
 	}

@@ -15,8 +15,6 @@ func TestNoDocumentIsDropped(t *testing.T) {
 	both := a + "---\n" + b
 	for name, text := range map[string]string{
 		"PowerShell":          "\xff\xfe" + utf16LE(strings.ReplaceAll(both, "\n", "\r\n")),
-		"UTF-16 without BOM":  utf16LE(both),
-		"appended UTF-16":     a + utf16LE("---\n"+b),
 		"CR":                  strings.ReplaceAll(both, "\n", "\r"),
 		"NEL":                 strings.ReplaceAll(both, "\n", "\u0085"),
 		"LS":                  strings.ReplaceAll(both, "\n", "\u2028"),
@@ -49,7 +47,10 @@ func TestNoDocumentIsDropped(t *testing.T) {
 		{"a non-breaking space after a colon", strings.Replace(a, "kind: ", "kind:\u00a0", 1), "non-breaking space"},
 		{"a tab as indentation", strings.Replace(a, "  name", "\tname", 1), "not tabs"},
 		{"no marker between two documents", a + b, "write --- between documents"},
-		{"UTF-16 with an odd number of bytes", "\xff\xfe" + utf16LE(both) + "x", "damaged UTF-16"},
+		{"UTF-16 with an odd number of bytes", "\xff\xfe" + utf16LE(both) + "x", "this is not YAML"},
+		{"UTF-16 without a BOM", utf16LE(both), "f:1: this is not YAML: it has zero bytes, as in UTF-16 without a byte order mark"},
+		{"UTF-16 after UTF-8", a + utf16LE("---\n"+b), "f:17: this is not YAML: it has zero bytes"},
+		{"UTF-8 after UTF-16", "\xff\xfe" + utf16LE(a) + "---\n" + b, "this is not YAML"},
 		{"Latin-1 text", strings.Replace(both, "b.test", "k\xf6ln.test", 1), "f:24: this is not YAML: it has bytes that are not UTF-8"},
 		{"a BOM but no line break before a marker", strings.Replace(both, "number: 80\n---", "number: 80\uFEFF---", 1), "this is not YAML"},
 	} {

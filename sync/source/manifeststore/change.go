@@ -49,7 +49,8 @@ type Draft struct {
 func (o *Overlay) Put(r Request, text []byte) (*Draft, error) {
 	text, err := textfile.Decode(text)
 	if err != nil || !utf8.Valid(text) {
-		return nil, api.Errorf(http.StatusUnprocessableEntity, "the manifest is neither UTF-8 nor UTF-16 text: send YAML or JSON in UTF-8")
+		return nil, api.Errorf(http.StatusUnprocessableEntity,
+			"the manifest is neither UTF-8 nor UTF-16 with a byte order mark: send YAML or JSON in UTF-8")
 	}
 	if r.Plugin && !strings.HasSuffix(r.Name, pluginfile.Extension) {
 		return nil, api.Errorf(http.StatusBadRequest, "a plugin is stored under the name of its file: write %s.lua", r.Name)

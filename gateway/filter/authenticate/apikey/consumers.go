@@ -74,7 +74,7 @@ func MayBeKeys(value []byte) bool {
 // If any line is invalid, appendKeys appends nothing. For example, the Secret may also hold a public certificate. Its line "-----BEGIN
 // CERTIFICATE-----" is invalid, and the base64 lines after it must not become API keys.
 func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyRecord, hasShortKey, valid bool) {
-	text, _ := textfile.Decode(value) // converts encodings such as UTF-16; binary data makes it fail, but digestOfLine rejects that too
+	text, _ := textfile.Decode(value) // digestOfLine rejects the zero bytes that make it fail.
 	originalCount := len(records)
 	for line := range bytes.Lines(text) {
 		line = bytes.TrimSpace(line)
@@ -132,18 +132,26 @@ func (c *affectedConsumers) warn(parsed *parsedSecret, message string) {
 	}
 }
 
+func isText(value []byte) bool {
+	_, err := textfile.Decode(value)
+	return err == nil
+}
+
 // An invalid entry is skipped with a warning, so that it locks out only its own consumer.
 func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
 	records := make([]keyRecord, 0, len(data))
-	var invalid, weak, ambiguous affectedConsumers
+	var undecodable, invalid, weak, ambiguous affectedConsumers
 	for consumer, value := range data {
 		var hasShortKey, valid bool
 		if isValidConsumerName(consumer) {
 			records, hasShortKey, valid = appendKeys(records, consumer, value)
 		}
-		if !valid {
+		switch {
+		case !valid && !isText(value):
+			undecodable.add(consumer)
+		case !valid:
 			invalid.add(consumer)
-		} else if hasShortKey {
+		case hasShortKey:
 			weak.add(consumer)
 		}
 	}
@@ -155,6 +163,7 @@ func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
 		return cmp.Compare(a.consumer, b.consumer)
 	})
 	records = removeAmbiguousKeys(slices.Compact(records), &ambiguous) // Compact drops a key that one consumer has listed twice.
+	undecodable.warn(&parsed, "the value admits nobody, because it "+textfile.HasZeroBytes)
 	invalid.warn(&parsed,
 		fmt.Sprintf("the value is invalid and admits nobody; on each line write a key of at most %d ASCII characters without spaces, "+
 			"or sha256: and 64 hex digits", maxKeyBytes))

@@ -27,6 +27,19 @@ func consumerOf(parsed parsedSecret, key string) string {
 	return name
 }
 
+func TestUTF16NeedsAByteOrderMark(t *testing.T) {
+	wide := func(ascii string) string { return strings.Join(strings.Split(ascii, ""), "\x00") + "\x00" }
+	parsed, err := readConsumers(map[string][]byte{
+		"ann": []byte("\xff\xfe" + wide("the-long-key-of-ann\r\n")), "bob": []byte(wide("the-long-key-of-bob")),
+	})
+	if err != nil || consumerOf(parsed, "the-long-key-of-ann") != "ann" || consumerOf(parsed, "the-long-key-of-bob") != "" {
+		t.Fatalf("want only the key of ann, got the error %v and the warnings %q", err, parsed.warnings)
+	}
+	if len(parsed.warnings) != 1 || !strings.Contains(parsed.warnings[0], "UTF-16 without a byte order mark") {
+		t.Errorf("got the warnings %q, want one that names the encoding", parsed.warnings)
+	}
+}
+
 func TestInvalidEntriesDoNotAffectOtherConsumers(t *testing.T) {
 	parsed, err := readConsumers(map[string][]byte{
 		// ann's value has a byte order mark, Windows line endings, an empty line, indentation and a repeated key. All of that is accepted.

@@ -2,11 +2,13 @@
 package hmac
 
 import (
+	"bytes"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"strings"
 	"time"
+	"unicode"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
@@ -67,10 +69,13 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	c.Issuer = secret.String()
 	c.Keys = nil
 	for _, entryName := range []string{currentEntry, previousEntry} {
-		text, _ := textfile.Decode(secret.Data[entryName]) // converts to UTF-8; ignore the error, because a key may be binary
-		value := strings.TrimSpace(string(text))
+		value := readKey(secret.Data[entryName])
 		if value == "" && entryName == previousEntry {
 			continue
+		}
+		// The key stays in use, because a binary key may look like this too.
+		if zeros := strings.Count(value, "\x00"); zeros > len(value)/3 {
+			env.Warn(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: the key %s %s", secret.Key, entryName, textfile.HasZeroBytes))
 		}
 		hmacKey, err := c.decodeKey(value)
 		if err != nil {
@@ -84,6 +89,15 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 		c.Keys = append(c.Keys, filter.Secret(base64.StdEncoding.EncodeToString(hmacKey)))
 	}
 	return &c, nil
+}
+
+// readKey removes what an editor adds to a key that is text. In a binary key every byte counts, even one that looks like a line break.
+func readKey(data []byte) string {
+	text, _ := textfile.Decode(data) // Zero bytes are control characters, too.
+	if bytes.ContainsFunc(text, func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }) {
+		return string(data)
+	}
+	return strings.TrimSpace(string(text))
 }
 
 func (c Conf) decodeKey(value string) (key []byte, err error) {

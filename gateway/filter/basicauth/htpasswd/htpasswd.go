@@ -177,8 +177,10 @@ func (f Format) parseLine(line string) (name, hash string) {
 
 func (f Format) explainInvalidLine(line string) string {
 	switch {
-	case !utf8.ValidString(line) || strings.Contains(line, "\x00"):
-		return "is neither UTF-8 nor UTF-16; save the file as UTF-8"
+	case strings.Contains(line, "\x00"):
+		return textfile.HasZeroBytes
+	case !utf8.ValidString(line):
+		return "has bytes that are not UTF-8; save the file as UTF-8"
 	case strings.Contains(line, textfile.BOM):
 		return "has a byte order mark (BOM) within it; write each user on a line of its own"
 	}

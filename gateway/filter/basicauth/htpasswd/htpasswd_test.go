@@ -38,8 +38,12 @@ func TestRead(t *testing.T) {
 		"a mark within a line": {file: "ann:{PLAIN}x\uFEFFbob:{PLAIN}y", err: "line 1 of key \"auth\" has a byte order mark"},
 		"CR":                   {file: "# staff\rann:{PLAIN}x\rbob\r", want: map[string]string{"ann": "{PLAIN}x"}, err: "line 3"},
 		"UTF-16":               {file: "\xff\xfe" + utf16LE("ann:{PLAIN}x\r\n"), want: map[string]string{"ann": "{PLAIN}x"}},
-		"a map in UTF-16":      {file: utf16LE("{PLAIN}x\r\n"), format: Format{Map: true}, want: map[string]string{"auth": "{PLAIN}x"}},
-		"Latin-1":              {file: "j\xf6rg:{PLAIN}x", err: "save the file as UTF-8"},
+		"a map in UTF-16": {
+			file: "\xff\xfe" + utf16LE("{PLAIN}x\r\n"), format: Format{Map: true}, want: map[string]string{"auth": "{PLAIN}x"},
+		},
+		"UTF-16 without a mark": {file: utf16LE("ann:{PLAIN}x\r\n"), err: "UTF-16 without a byte order mark"},
+		"a comment in Latin-1":  {file: "# J\xf6rg\r\nann:{PLAIN}x", want: map[string]string{"ann": "{PLAIN}x"}},
+		"Latin-1":               {file: "j\xf6rg:{PLAIN}x", err: "save the file as UTF-8"},
 		// A file for digest authentication has the lines USER:REALM:HASH. Only the users of the configured realm count.
 		"realms": {
 			file: "ann:a:" + md5 + "\nbob:b:" + md5, format: Format{Digest: true, Realm: "a"}, want: map[string]string{"ann:a": md5},
