@@ -374,10 +374,10 @@ func (c Certificate) ExpiresSoon(now time.Time) bool {
 // OneLine removes line breaks and control characters from a text, and truncates it. The result is safe for a terminal, and for
 // sd_notify, where a line feed would start a new variable. JSON output keeps the full text.
 func OneLine(text string) string {
-	const maxRunes = 400
-	text = textfile.Printable(strings.ReplaceAll(text, "\n", "; "), ' ')
-	if runes := []rune(text); len(runes) > maxRunes {
-		return string(runes[:maxRunes]) + "… (all of it: -o json)"
+	const maxBytes = 400
+	text = textfile.OneLine(text)
+	if len(text) > maxBytes {
+		return textfile.Shorten(text, maxBytes) + " (all of it: -o json)"
 	}
 	return text
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"headgate/internal/socket"
+	"headgate/internal/textfile"
 )
 
 const (
@@ -44,8 +45,8 @@ func New(log *slog.Logger, notify func(Entry)) *Trail { return &Trail{log: log, 
 
 func (t *Trail) Record(ctx context.Context, e Entry) {
 	e.Time = time.Now()
-	e.Detail = shorten(e.Detail)
-	e.Error = shorten(e.Error)
+	e.Detail = textfile.Shorten(textfile.OneLine(e.Detail), maxFieldBytes)
+	e.Error = textfile.Shorten(textfile.OneLine(e.Error), maxFieldBytes)
 	line := slog.NewRecord(e.Time, slog.LevelInfo, "audit", 0)
 	line.Add("who", e.Who, "action", e.Action)
 	if e.Detail != "" {
@@ -75,13 +76,6 @@ func (t *Trail) Latest() []Entry {
 	list := slices.Clone(t.latest)
 	slices.Reverse(list)
 	return list
-}
-
-func shorten(text string) string {
-	if len(text) > maxFieldBytes {
-		text = strings.ToValidUTF8(text[:maxFieldBytes], "") + "…"
-	}
-	return strings.Join(strings.Fields(text), " ")
 }
 
 // Handler wraps h, a handler on a Unix socket, and records every request except GET and HEAD under the given action.

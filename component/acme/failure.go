@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/mholt/acmez/v3/acme"
 
@@ -17,6 +16,7 @@ import (
 	"headgate/config"
 	"headgate/internal/lazyregexp"
 	"headgate/internal/retry"
+	"headgate/internal/textfile"
 )
 
 type failure struct {
@@ -189,7 +189,6 @@ func (f failure) suggestedFix() string {
 }
 
 func oneLine(text string) string {
-	const maxRunes = 400
-	runes := []rune(strings.Join(strings.FieldsFunc(text, unicode.IsControl), " "))
-	return string(runes[:min(len(runes), maxRunes)])
+	const maxBytes = 400
+	return textfile.Shorten(textfile.OneLine(text), maxBytes)
 }

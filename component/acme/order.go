@@ -15,6 +15,7 @@ import (
 	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/group/gossip"
+	"headgate/internal/tick"
 )
 
 // The ordering host locks the record by writing its own name into State.LockHolder.
@@ -156,10 +157,10 @@ func (m *Manager) applyFailure(r *replica.Record, outcome orderOutcome) {
 	if outcome.isValidationFailure() {
 		bucket := failedValidations()
 		state.ValidationsFullAt = bucket.spend(state.ValidationsFullAt, now)
-		state.EarliestRetry = later(state.EarliestRetry, bucket.nextToken(state.ValidationsFullAt))
+		state.EarliestRetry = tick.Later(state.EarliestRetry, bucket.nextToken(state.ValidationsFullAt))
 	}
 	backoff := outcome.retryDelay(state.Failures, r.Leaf(), now)
-	state.RetryAt = later(now.Add(backoff), state.EarliestRetry)
+	state.RetryAt = tick.Later(now.Add(backoff), state.EarliestRetry)
 }
 
 func (m *Manager) challengeFor(name string) config.Challenge {

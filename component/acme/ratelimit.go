@@ -32,10 +32,3 @@ func (l rateLimit) missingTokens(fullAt, now time.Time) int {
 	untilFull := max(fullAt.Sub(now), 0)
 	return int((untilFull + l.refillInterval - 1) / l.refillInterval)
 }
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
-}

@@ -11,6 +11,7 @@ import (
 	"headgate/component/acme/replica"
 	"headgate/config"
 	"headgate/gateway/filter"
+	"headgate/internal/tick"
 )
 
 // After a failed certificate order, a host name waits with exponential backoff. This file ends that backoff early when a likely cause of
@@ -81,7 +82,7 @@ func waitsAfterFailure(r *replica.Record) bool {
 
 // endBackoff does nothing if the record has changed since the caller read it. The other hosts fetch the changed record later.
 func (m *Manager) endBackoff(seen *replica.Record) (retryAt time.Time, ended bool) {
-	retryAt = later(m.ca.now(), seen.State.EarliestRetry)
+	retryAt = tick.Later(m.ca.now(), seen.State.EarliestRetry)
 	_, err := m.store.Edit(seen.Name, func(r *replica.Record) error {
 		if r.Digest() != seen.Digest() {
 			return errSkipEdit

@@ -68,7 +68,7 @@ func (s *Server) review(
 	}
 	switch {
 	case err != nil:
-		response.Warnings = []string{oneLine(NotChecked + err.Error())}
+		response.Warnings = []string{textfile.OneLine(NotChecked + err.Error())}
 		return response, notChecked
 	case isProbe(request):
 		response.Warnings = []string{ProbeResponse + address}
@@ -145,9 +145,9 @@ func describeProblems(verdict admission.Verdict, kind, name string) (refusals, w
 			text = fmt.Sprintf("%s %s: %s", p.Object.Kind, p.Object.Name, text)
 		}
 		if p.Warning {
-			warnings = append(warnings, oneLine(text))
+			warnings = append(warnings, textfile.OneLine(text))
 		} else {
-			refusals = append(refusals, oneLine(text))
+			refusals = append(refusals, textfile.OneLine(text))
 		}
 	}
 	return firstLines(refusals), firstLines(warnings)
@@ -166,7 +166,7 @@ func describeAccessChecks(verdict admission.Verdict, kind string, key snapshot.K
 				path.Checks[i].Except = "some requests"
 			}
 		}
-		lines = append(lines, oneLine("Checks: "+path.String()))
+		lines = append(lines, textfile.OneLine("Checks: "+path.String()))
 	}
 	return firstLines(lines)
 }
@@ -176,9 +176,4 @@ func firstLines(lines []string) []string {
 		return lines
 	}
 	return append(lines[:maxLines], fmt.Sprintf("and %d more; headgate lint lists all", len(lines)-maxLines))
-}
-
-// oneLine replaces control characters by spaces, because the API server drops a warning that contains any.
-func oneLine(text string) string {
-	return textfile.Printable(text, ' ')
 }

@@ -3,10 +3,10 @@ package annotations
 import (
 	"errors"
 	"fmt"
-	"math"
 	"strconv"
 
 	"headgate/gateway/problem"
+	"headgate/internal/units"
 )
 
 const (
@@ -17,7 +17,7 @@ const (
 
 func sizeParser(low, high int64, set func(*Values, int64)) func(string, *Values) error {
 	return func(value string, into *Values) error {
-		n, err := parseSize(value)
+		n, err := units.ParseNginxSize(value)
 		if errors.Is(err, strconv.ErrSyntax) {
 			return fmt.Errorf("%s is not a size; write a whole number of bytes, or one with k, m or g such as \"8m\"", problem.Quote(value))
 		}
@@ -28,34 +28,6 @@ func sizeParser(low, high int64, set func(*Values, int64)) func(string, *Values)
 		set(into, n)
 		return nil
 	}
-}
-
-// parseSize parses a size in nginx's format: bytes, or a number with k, m or g in either case.
-// Its errors match strconv.ErrSyntax or strconv.ErrRange.
-func parseSize(value string) (int64, error) {
-	digits := value
-	unit := int64(1)
-	if value != "" {
-		switch value[len(value)-1] {
-		case 'k', 'K':
-			unit = kib
-		case 'm', 'M':
-			unit = mib
-		case 'g', 'G':
-			unit = gib
-		}
-		if unit > 1 {
-			digits = value[:len(value)-1]
-		}
-	}
-	n, err := strconv.ParseUint(digits, 10, 63) // 63 bits, so that n fits into an int64
-	if err != nil {
-		return 0, err
-	}
-	if int64(n) > math.MaxInt64/unit {
-		return 0, strconv.ErrRange
-	}
-	return int64(n) * unit, nil
 }
 
 func sizeValues(low, high int64) string {

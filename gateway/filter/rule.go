@@ -85,11 +85,13 @@ func (r *Rule) Callee(ref gatewayv1.BackendObjectReference) claim.Callee {
 // MaxRuleList is the maximum length that the Gateway API CRDs allow for lists of names and origins.
 const MaxRuleList = 64
 
-// tokenPattern matches a token (RFC 9110 section 5.6.2) of up to 256 characters.
 var tokenPattern = lazyregexp.New("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$")
 
+// IsToken reports whether text is a token (RFC 9110 section 5.6.2) of up to 256 characters, such as the name of a header or a cookie.
+func IsToken(text string) bool { return tokenPattern.MatchString(text) }
+
 func (r *Rule) CheckToken(field, text string) {
-	if !tokenPattern.MatchString(text) {
+	if !IsToken(text) {
 		r.Refuse(field, `%s is not a valid name; write letters, digits and "-"`, model.QuoteWord(text))
 	}
 }

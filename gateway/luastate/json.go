@@ -11,6 +11,7 @@ import (
 // encodeBody starts with a buffer that most bodies fit into.
 func encodeBody(value any) []byte { return filter.Append(make([]byte, 0, 256), value) }
 
+// sortedKeys allocates once, unlike slices.Sorted, which matters with thousands of hosts.
 func sortedKeys[K ~string, V any](m map[K]V) []K {
 	keys := slices.AppendSeq(make([]K, 0, len(m)), maps.Keys(m))
 	slices.Sort(keys)

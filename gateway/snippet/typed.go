@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"headgate/internal/lazyregexp"
+	"headgate/internal/textfile"
 )
 
 // TypedPrefix is the prefix of the "typed" annotations: headgate's validated replacements for common nginx snippets.
@@ -41,8 +42,6 @@ func singleDirective(name string, args ...string) []directive {
 	return []directive{{Name: name, Args: args}}
 }
 
-func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
-
 func ifBlock(variable, operator, operand string, then []directive) []directive {
 	return []directive{{Name: "if", Args: []string{"(", variable, operator, operand, ")"}, HasBlock: true, Block: then}}
 }
@@ -55,7 +54,7 @@ func buildFromGroups(name string, trailingArgs ...string) func([]string) []direc
 
 func buildFromList(name string, leadingArgs ...string) func([]string) []directive {
 	return func(groups []string) []directive {
-		return singleDirective(name, slices.Concat(leadingArgs, splitList(groups[0]))...)
+		return singleDirective(name, slices.Concat(leadingArgs, textfile.SplitList(groups[0]))...)
 	}
 }
 
@@ -177,14 +176,14 @@ func Typed() []Annotation {
 }
 
 func allowMethods(groups []string) []directive {
-	methods, _ := parseMethods(splitList(groups[0])) // methodList has checked them
+	methods, _ := parseMethods(textfile.SplitList(groups[0])) // methodList has checked them
 	refusal := append(singleDirective("more_set_headers", "Allow: "+strings.Join(methods, ", ")), singleDirective("return", "405")...)
 	return ifBlock("$request_method", "!~", "^("+strings.Join(methods, "|")+")$", refusal)
 }
 
 // /admin also covers /admin/users and /admin;v=1, but not /admins.
 func denyPaths(groups []string) []directive {
-	paths := splitList(groups[0])
+	paths := textfile.SplitList(groups[0])
 	for i, p := range paths {
 		paths[i] = regexp.QuoteMeta(strings.TrimRight(p, "/"))
 	}
@@ -196,7 +195,7 @@ func gzipTypes(groups []string) []directive {
 		return singleDirective("gzip", "off")
 	}
 	return slices.Concat(singleDirective("gzip", "on"), singleDirective("gzip_vary", "on"),
-		singleDirective("gzip_types", splitList(groups[0])...))
+		singleDirective("gzip_types", textfile.SplitList(groups[0])...))
 }
 
 func typedSources(in Ingress) []source {

@@ -15,3 +15,11 @@ func Until(period time.Duration) time.Duration {
 
 // After is time.After for the next multiple of the period.
 func After(period time.Duration) <-chan time.Time { return time.After(Until(period)) }
+
+// Later returns the later of two times.
+func Later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

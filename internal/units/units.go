@@ -39,6 +39,33 @@ func ParseSize(text string) (int64, error) {
 	return 0, fmt.Errorf("%.80q is not a size: write a whole number and KiB, MiB or GiB, such as 32MiB", text)
 }
 
+// ParseNginxSize parses a size in nginx's format: bytes, or a number with k, m or g in either case.
+// Its errors match strconv.ErrSyntax or strconv.ErrRange.
+func ParseNginxSize(text string) (int64, error) {
+	unit := int64(1)
+	if last := len(text) - 1; last >= 0 {
+		if power := strings.IndexByte("kKmMgG", text[last]); power >= 0 {
+			text, unit = text[:last], 1<<(10*(power/2+1))
+		}
+	}
+	n, err := strconv.ParseUint(text, 10, 63) // 63 bits always fit into an int64.
+	if err != nil {
+		return 0, err
+	}
+	if int64(n) > math.MaxInt64/unit {
+		return 0, strconv.ErrRange
+	}
+	return int64(n) * unit, nil
+}
+
+// FormatCount returns "1 route" or "2 routes". The plural of the noun must end in a plain "s".
+func FormatCount(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
 // FormatSize formats a size in the largest unit that gives a whole number.
 func FormatSize(bytes int64) string {
 	for _, u := range sizeUnits() {

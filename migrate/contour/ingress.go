@@ -6,6 +6,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 	"headgate/migrate/ingresses"
 )
@@ -56,7 +57,7 @@ func (c *converter) convertPath(rule *framework.Rule, ingress *framework.Object)
 	if retryOn := ingress.Annotation(annotationPrefix + "retry-on"); retryOn.Text() != "" {
 		count := ingress.Annotation(annotationPrefix + "num-retries")
 		perTryTimeout := ingress.Annotation(annotationPrefix + "per-try-timeout")
-		codes := retriedCodes(retryOn, splitList(retryOn.Text()), nil)
+		codes := retriedCodes(retryOn, textfile.SplitList(retryOn.Text()), nil)
 		setRetries(rule, count, perTryTimeout, codes)
 	}
 	if c.applyHeadersToIngresses {

@@ -9,6 +9,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 )
 
@@ -132,7 +133,7 @@ func (c *converter) annotatedProtocol(namespace, serviceName string, port int) (
 	}
 	for _, candidate := range []string{"h2", "h2c", "tls"} {
 		field := service.Annotation(annotationPrefix + "upstream-protocol." + candidate)
-		if slices.ContainsFunc(splitList(field.Text()), func(listed string) bool { return slices.Contains(portNames, listed) }) {
+		if slices.ContainsFunc(textfile.SplitList(field.Text()), func(listed string) bool { return slices.Contains(portNames, listed) }) {
 			protocol = candidate
 			annotation = field
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"headgate/internal/lazyregexp"
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 )
 
@@ -116,7 +117,7 @@ var harmlessFlag = lazyregexp.New(`^(xds-|contour-|envoy-|leader-election-|kuber
 
 func (c *converter) addInstallation(from framework.Field, flags framework.Settings) {
 	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
-		Classes:    splitList(cmp.Or(flags.Take("ingress-class-name").Value, defaultClass)),
+		Classes:    textfile.SplitList(cmp.Or(flags.Take("ingress-class-name").Value, defaultClass)),
 		Namespaces: flags.Take("watch-namespaces").Namespaces(),
 	}})
 	c.ListUnknown(from, flags, harmlessFlag)
@@ -145,7 +146,7 @@ func (c *converter) readFlags(field framework.Field) {
 			if !hasEqualsSign && i+1 < len(args) {
 				value = args[i+1]
 			}
-			c.rootNamespaces = append(c.rootNamespaces, splitList(value)...)
+			c.rootNamespaces = append(c.rootNamespaces, textfile.SplitList(value)...)
 		case "--use-proxy-protocol":
 			c.warnBehindLoadBalancer(field, "listeners.proxyProtocol")
 		}
@@ -218,5 +219,3 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 		}
 	}
 }
-
-func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }

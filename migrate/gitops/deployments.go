@@ -330,7 +330,7 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 			unique[report.CompactJSON(candidate)] = candidate
 		}
 	}
-	for _, key := range sortedKeys(unique) {
+	for _, key := range slices.Sorted(maps.Keys(unique)) {
 		all = append(all, unique[key])
 	}
 	for i, d := range all {

@@ -310,5 +310,3 @@ func (f *Files) affectsRouting(kind string) bool {
 		ValidatingWebhookConfiguration HelmRelease OCIRepository HelmChart HelmChartConfig Application`
 	return f.input.Reads(kind) && !slices.Contains(strings.Fields(nonRoutingKinds), kind) && !strings.HasSuffix(kind, "NetworkPolicy")
 }
-
-func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

@@ -2,6 +2,7 @@ package gitops
 
 import (
 	"cmp"
+	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -67,7 +68,7 @@ func (f *Files) findValuesByName(chart string, wrappers []looseRelease) []looseR
 }
 
 func (f *Files) findWrappers(p framework.Product) (all []looseRelease) {
-	for _, file := range sortedKeys(f.content) {
+	for _, file := range slices.Sorted(maps.Keys(f.content)) {
 		var chart struct {
 			Name         string
 			Dependencies []struct{ Name, Alias, Version, Condition string }

@@ -3,7 +3,9 @@ package gitops
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"path"
+	"slices"
 	"strings"
 
 	"headgate/internal/lazyregexp"
@@ -33,7 +35,7 @@ func (f *Files) Settings() (all []Setting) {
 			all = appendSettings(all, d.Kind+" "+d.Key.String(), "", []any{o.Spec, o.Data})
 		}
 	}
-	for _, file := range sortedKeys(f.content) {
+	for _, file := range slices.Sorted(maps.Keys(f.content)) {
 		if !f.referenced[file] && strings.Contains(path.Base(file), "values") {
 			all = appendSettings(all, f.displayName(file), ".values", string(f.content[file]))
 		}
@@ -60,7 +62,7 @@ func appendSettings(all []Setting, source, at string, value any) []Setting {
 		if parameter, isText := value["name"].(string); isText && value["value"] != nil {
 			return appendSettings(all, source, at+"."+parameter, value["value"])
 		}
-		for _, key := range sortedKeys(value) {
+		for _, key := range slices.Sorted(maps.Keys(value)) {
 			all = appendSettings(all, source, at+"."+key, value[key])
 		}
 	}

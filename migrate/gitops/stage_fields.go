@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -214,7 +215,7 @@ func (s *stager) copyPluginEntry(staged *stagedFolder, entry string) (name, refu
 
 // The case of field names is ignored, as in Kustomize.
 func (s *stager) copyPluginFiles(staged *stagedFolder, config framework.Map) {
-	for _, key := range sortedKeys(config) {
+	for _, key := range slices.Sorted(maps.Keys(config)) {
 		keyIs := func(name string) bool { return strings.EqualFold(key, name) }
 		if patch, isText := config[key].(string); isText {
 			s.checkAliases(staged, inlineText, []byte(patch))

@@ -49,7 +49,7 @@ func (f *Files) ReportUnexamined() {
 		}
 	}
 	var encrypted []string
-	for _, file := range sortedKeys(f.content) {
+	for _, file := range slices.Sorted(maps.Keys(f.content)) {
 		if bytes.Contains(f.content[file], []byte(sopsValuePrefix)) {
 			encrypted = append(encrypted, f.displayName(file))
 		}
@@ -189,14 +189,14 @@ func enablesRoute(section any) bool {
 				return !isOff(section[key]) || enablesComponent(section)
 			}
 		}
-		return slices.ContainsFunc(sortedKeys(section), routeSetting.MatchString) || enablesRoute(slices.Collect(maps.Values(section)))
+		return slices.ContainsFunc(slices.Sorted(maps.Keys(section)), routeSetting.MatchString) || enablesRoute(slices.Collect(maps.Values(section)))
 	}
 	return false
 }
 
 // In some charts, such as Airflow's, ingress.web.enabled takes effect although ingress.enabled is false.
 func enablesComponent(section framework.Map) bool {
-	return slices.ContainsFunc(sortedKeys(section), func(key string) bool {
+	return slices.ContainsFunc(slices.Sorted(maps.Keys(section)), func(key string) bool {
 		component, _ := section[key].(framework.Map)
 		return component["enabled"] == true && !routeSetting.MatchString(key)
 	})

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -201,13 +202,13 @@ func (f *Files) recordUncertainVariables(d Document) {
 			f.uncertain.withDefault = append(f.uncertain.withDefault, name)
 		}
 	}
-	f.uncertain.overridable = append(f.uncertain.overridable, sortedKeys(d.overridable)...)
+	f.uncertain.overridable = append(f.uncertain.overridable, slices.Sorted(maps.Keys(d.overridable))...)
 }
 
 // Restorer returns a replacer that turns each placeholder back into its ${NAME}.
 func (f *Files) Restorer() *strings.Replacer {
 	var pairs []string
-	for _, name := range sortedKeys(f.placeholders) {
+	for _, name := range slices.Sorted(maps.Keys(f.placeholders)) {
 		pairs = append(pairs, f.placeholders[name], "${"+name+"}")
 	}
 	return strings.NewReplacer(pairs...)
@@ -218,7 +219,7 @@ func (f *Files) reportVariablesAndRestore() *strings.Replacer {
 		f.addFinding(report.Alike,
 			"variables",
 			"the output keeps %s for Flux or envsubst, and was checked with placeholder values; to set a variable, pass --var NAME=VALUE",
-			strings.Join(sortedKeys(f.variablesInOutput), ", "))
+			strings.Join(slices.Sorted(maps.Keys(f.variablesInOutput)), ", "))
 	}
 	for _, uncertain := range []struct {
 		names  []string

@@ -11,12 +11,13 @@ import (
 	"headgate/gateway/filter/headers"
 	"headgate/gateway/filter/mirror"
 	"headgate/gateway/model"
+	"headgate/internal/textfile"
 )
 
 // Gateway API rejects both duplicates and further entries next to "*".
 func splitList[T ~string](text string) []T {
 	var all []T
-	for word := range strings.FieldsSeq(strings.ReplaceAll(text, ",", " ")) {
+	for _, word := range textfile.SplitList(text) {
 		if word == "*" {
 			return []T{"*"}
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"headgate/internal/lazyregexp"
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
@@ -156,7 +157,7 @@ func (c *converter) convertTrustedIPs(settings map[string]framework.Field) {
 	if !isSet {
 		return
 	}
-	networks := splitList(peekText(trusted))
+	networks := textfile.SplitList(peekText(trusted))
 	header := cmp.Or(peekText(settings["real_ip_header"]), "X-Real-IP")
 	trustsEverybody := slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") })
 	if len(networks) == 0 || header == "proxy_protocol" || trustsEverybody {

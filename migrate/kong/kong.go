@@ -188,8 +188,6 @@ func noteIgnored(o *framework.Object, names string) {
 	}
 }
 
-func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
-
 func conversionTable() []framework.Row {
 	return []framework.Row{
 		{

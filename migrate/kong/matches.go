@@ -10,6 +10,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/internal/lazyregexp"
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 )
 
@@ -137,7 +138,7 @@ func failClosedForDroppedRegexes(r *framework.Route, marker string) {
 // server reject the whole route.
 func methodsOf(ingress *framework.Object) []string {
 	field := ingress.Annotation(annotationPrefix + "methods")
-	methods := splitList(strings.ToUpper(field.Text()))
+	methods := textfile.SplitList(strings.ToUpper(field.Text()))
 	for _, method := range methods {
 		if !slices.Contains(strings.Fields("GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH"), method) {
 			field.FailClosed("Gateway API cannot match the method %s; remove it, or the annotation", method)
@@ -191,7 +192,7 @@ func widenPatterns(r *framework.Route) {
 // A route that had no hostname matched all hosts before. Afterwards it matches only its aliases, as it does in Kong.
 func addAliases(r *framework.Route) {
 	field := r.Source.Annotation(annotationPrefix + "host-aliases")
-	for _, alias := range splitList(strings.ToLower(field.Text())) {
+	for _, alias := range textfile.SplitList(strings.ToLower(field.Text())) {
 		if !hostName.MatchString(alias) {
 			field.FailClosed("Gateway API cannot match the host %s; write whole names, or a wildcard at the start", alias)
 		} else if !slices.Contains(r.Hostnames, alias) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 )
 
@@ -45,7 +46,7 @@ func (c *converter) findPlugin(from *framework.Object, name string) *framework.O
 
 // A missing plugin is nil in the result, and the annotation is not marked as converted.
 func (c *converter) pluginsOf(o *framework.Object) (all []*framework.Object) {
-	for _, name := range splitList(peekText(o.Annotation(annotationPrefix + "plugins"))) {
+	for _, name := range textfile.SplitList(peekText(o.Annotation(annotationPrefix + "plugins"))) {
 		all = append(all, c.findPlugin(o, name))
 	}
 	return all

@@ -6,6 +6,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 )
 
@@ -51,7 +52,7 @@ func shareTLS(routes []*framework.Route) {
 // statusForPlainHTTP returns the status with which Kong responds to plain HTTP requests if a route requires HTTPS. That is a redirect, or
 // by default 426. It returns 0 if the route accepts plain HTTP.
 func statusForPlainHTTP(r *framework.Route) int {
-	protocols := splitList(r.Source.Annotation(annotationPrefix + "protocols").Text())
+	protocols := textfile.SplitList(r.Source.Annotation(annotationPrefix + "protocols").Text())
 	status := statusUpgradeRequired
 	if r.Source.Annotation("ingress.kubernetes.io/force-ssl-redirect").Bool() {
 		protocols = []string{"https"}

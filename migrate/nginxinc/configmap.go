@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 )
 
@@ -39,7 +40,7 @@ func (c *converter) convertConfigMap(entries framework.Field) {
 		case key == "ssl-protocols":
 			c.RequestSetting(field, "tls.protocols", strings.Fields(field.Text())...)
 		case key == "set-real-ip-from":
-			c.RequestSetting(field, "trustedProxies", splitList(field.Text())...)
+			c.RequestSetting(field, "trustedProxies", textfile.SplitList(field.Text())...)
 		case key == "real-ip-header" && field.Text() != "proxy_protocol":
 			c.RequestSetting(field, "headers.realIP", "true")
 			c.RequestSetting(field, "headers.forwardedFor", field.Text())

@@ -10,6 +10,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 	"headgate/migrate/ingresses"
 )
@@ -166,7 +167,7 @@ func (in ingress) applyListenPorts(route *framework.Route) {
 		if !field.Exists() {
 			listeners = append(listeners, listener)
 		}
-		for _, text := range splitList(field.Text()) {
+		for _, text := range textfile.SplitList(field.Text()) {
 			listener.Port, _ = strconv.Atoi(text) // The range check also rejects text that is not a number.
 			if listener.Port < 1 || listener.Port > 65535 {
 				field.FailClosed("it is not a list of ports; write numbers with commas between them")
@@ -264,7 +265,7 @@ func entryFor(field framework.Field, service string) []string {
 func (in ingress) convertBackend(loc *location, backend gatewayv1.HTTPBackendRef) {
 	service := string(backend.Name)
 	ifListed := func(name string) framework.Field {
-		if field := in.object.Annotation(orgPrefix + name); slices.Contains(splitList(field.Text()), service) {
+		if field := in.object.Annotation(orgPrefix + name); slices.Contains(textfile.SplitList(field.Text()), service) {
 			return field
 		}
 		return framework.Field{}
@@ -301,7 +302,7 @@ func (l *location) enableStickySessions(field framework.Field, lifetime time.Dur
 
 func (in ingress) convertHeaderAnnotations(loc *location) {
 	hidden := loc.dependOn(in.serverAnnotation("proxy-hide-headers"))
-	for _, name := range splitList(hidden.Text()) {
+	for _, name := range textfile.SplitList(hidden.Text()) {
 		framework.SetHeader(loc.ResponseHeaders(), name, "")
 	}
 	for _, field := range []framework.Field{
@@ -353,7 +354,7 @@ func (in ingress) convertAccessControl(loc *location) {
 	referencedPolicies := func(object *framework.Object) (refs []policyRef) {
 		for _, edition := range []string{orgPrefix, plusPrefix} {
 			field := object.Annotation(edition + "policies")
-			for _, text := range splitList(field.Text()) {
+			for _, text := range textfile.SplitList(field.Text()) {
 				namespace, name := parseReference(object.Namespace, text)
 				refs = append(refs, policyRef{field, namespace, name})
 			}

@@ -10,8 +10,6 @@ import (
 	"headgate/migrate/framework"
 )
 
-func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
-
 func parseReference(defaultNamespace, text string) (inNamespace, name string) {
 	if other, name, qualified := strings.Cut(text, "/"); qualified {
 		return other, name
@@ -19,20 +17,12 @@ func parseReference(defaultNamespace, text string) (inNamespace, name string) {
 	return defaultNamespace, text
 }
 
-var (
-	sizePattern = lazyregexp.New(`^(\d{1,9})([kmg]?)$`)
-	// timePattern splits "1d2h30" into the days ("1"), the part that time.ParseDuration understands ("2h"), and bare seconds ("30").
-	timePattern = lazyregexp.New(`^(?:(\d{1,4})d)?((?:\d{1,9}(?:h|ms|m|s))*)(\d{0,9})$`)
-)
+// timePattern splits "1d2h30" into the days ("1"), the part that time.ParseDuration understands ("2h"), and bare seconds ("30").
+var timePattern = lazyregexp.New(`^(?:(\d{1,4})d)?((?:\d{1,9}(?:h|ms|m|s))*)(\d{0,9})$`)
 
 func parseSize(text string) (bytes int64, ok bool) {
-	parts := sizePattern.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
-	if parts == nil {
-		return 0, false
-	}
-	number, _ := strconv.ParseInt(parts[1], 10, 64) // The pattern allows at most nine digits, so this cannot fail.
-	bytesPerUnit := map[string]int64{"": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
-	return number * bytesPerUnit[parts[2]], true
+	bytes, err := units.ParseNginxSize(strings.TrimSpace(text))
+	return bytes, err == nil
 }
 
 // A number without a unit means seconds.

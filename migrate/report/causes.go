@@ -2,10 +2,11 @@ package report
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
+
+	"headgate/internal/units"
 )
 
 // Cause is one finding of the migration report, together with all routes that it affects.
@@ -48,10 +49,7 @@ func (c *Cause) addRoute(r Route, commands []string) {
 }
 
 func (c Cause) summaryLine() string {
-	count := fmt.Sprintf("%d routes", len(c.Routes))
-	if len(c.Routes) == 1 {
-		count = "1 route"
-	}
+	count := units.FormatCount(len(c.Routes), "route")
 	if hint := c.acceptHint(); hint != "" {
 		return count + "; " + hint
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 
 	"headgate/api/admin"
 	"headgate/gateway/luastate"
@@ -29,7 +31,7 @@ func collectState(ctx context.Context, bundler *collector) ([]byte, error) {
 		return nil, fmt.Errorf("read the daemon's state: %w", err)
 	}
 	var list []*luastate.Object
-	for _, key := range sortedKeys(objects) {
+	for _, key := range slices.Sorted(maps.Keys(objects)) {
 		o := objects[key]
 		list = append(list, &luastate.Object{Key: key, Hash: o.Hash, Body: o.Body, Keep: o.Keep})
 	}

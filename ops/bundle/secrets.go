@@ -5,6 +5,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -197,12 +198,12 @@ func kubeconfigSummary(s *scrubber, path string) ([]byte, error) {
 		fmt.Fprintf(&b, "file %s, mode %04o, changed %s\ncurrent-context %s\n",
 			path, info.Mode().Perm(), info.ModTime().UTC().Format(time.RFC3339), c.CurrentContext)
 	}
-	for _, name := range sortedKeys(c.Clusters) {
+	for _, name := range slices.Sorted(maps.Keys(c.Clusters)) {
 		cluster := c.Clusters[name]
 		fmt.Fprintf(&b, "cluster %s: server %s, CA of %d bytes %s, insecure %v\n", name, withoutPassword(cluster.Server),
 			len(cluster.CertificateAuthorityData), cluster.CertificateAuthority, cluster.InsecureSkipTLSVerify)
 	}
-	for _, name := range sortedKeys(c.AuthInfos) {
+	for _, name := range slices.Sorted(maps.Keys(c.AuthInfos)) {
 		fmt.Fprintf(&b, "user %s:%s\n", name, userSummary(s, c.AuthInfos[name]))
 	}
 	return []byte(b.String()), nil
@@ -236,15 +237,6 @@ func withoutPassword(server string) string {
 		return "(no URL)"
 	}
 	return u.Redacted()
-}
-
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }
 
 func describeConfig(s *scrubber, c config.Config, file string) ([]byte, error) {

@@ -200,11 +200,11 @@ func (f finding) fix(advice string) {
 	if f.checker.isDoctor {
 		advice = strings.ReplaceAll(advice, "headgate check", "headgate doctor") // the user ran doctor, and should run that again
 	}
-	f.checker.lines[f.index].Fix = oneLine(advice)
+	f.checker.lines[f.index].Fix = textfile.OneLine(advice)
 }
 
 func (r *checker) add(v Verdict, format string, args ...any) finding {
-	r.lines = append(r.lines, Line{Area: r.area, Verdict: v, Message: oneLine(fmt.Sprintf(format, args...))})
+	r.lines = append(r.lines, Line{Area: r.area, Verdict: v, Message: textfile.OneLine(fmt.Sprintf(format, args...))})
 	return finding{checker: r, index: len(r.lines) - 1}
 }
 
@@ -215,7 +215,3 @@ func (r *checker) warn(format string, args ...any) finding { return r.add(Warn, 
 func (r *checker) fail(format string, args ...any) finding { return r.add(Fail, format, args...) }
 
 func (r *checker) systemPath(name string) string { return filepath.Join(r.Host.Root, name) }
-
-func oneLine(text string) string {
-	return textfile.Printable(strings.ReplaceAll(strings.TrimSpace(text), "\n", "; "), ' ')
-}

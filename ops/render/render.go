@@ -20,6 +20,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/redact"
 	"headgate/internal/account"
+	"headgate/internal/units"
 	"headgate/lua"
 	"headgate/sync/assemble"
 	"headgate/sync/assemble/routing"
@@ -53,7 +54,7 @@ func (o Output) Errors() int {
 }
 
 func (o Output) Summary() string {
-	return fmt.Sprintf("%s, %s", pluralize(o.hosts, "host"), pluralize(o.routes, "route"))
+	return fmt.Sprintf("%s, %s", units.FormatCount(o.hosts, "host"), units.FormatCount(o.routes, "route"))
 }
 
 func (o Output) Notes() []string {
@@ -63,19 +64,12 @@ func (o Output) Notes() []string {
 	}
 	if n := len(o.NotValidated); n > 0 {
 		lines = append(lines, fmt.Sprintf("%s not validated, because no proxy is available: %q",
-			pluralize(n, "regular expression"), o.NotValidated))
+			units.FormatCount(n, "regular expression"), o.NotValidated))
 	}
 	if n := len(o.NotResolved); n > 0 {
-		lines = append(lines, fmt.Sprintf("%s not resolved: %q", pluralize(n, "external name"), o.NotResolved))
+		lines = append(lines, fmt.Sprintf("%s not resolved: %q", units.FormatCount(n, "external name"), o.NotResolved))
 	}
 	return lines
-}
-
-func pluralize(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // Render reads c.Manifests once. An error means that nothing could be rendered; a mistake in one object is listed as a problem.

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"headgate/internal/tick"
 )
 
 const (
@@ -349,7 +351,7 @@ func (m *monitor) nextDeadline() (time.Time, bool) {
 			continue
 		}
 		timeoutExceededAt := peer.lastHeard().Add(m.memberTimeout() + time.Nanosecond) // checkTimeouts compares with ">", not ">="
-		silentAt := later(timeoutExceededAt, m.graceUntil)
+		silentAt := tick.Later(timeoutExceededAt, m.graceUntil)
 		deadline := silentAt
 		if !peer.quietReported {
 			deadline = silentAt.Add(-m.quietLeadTime()) // Quiet is due before Silent
@@ -377,7 +379,7 @@ func (m *monitor) scheduleEarlierTick(now time.Time) bool {
 			deadline = nextChallenge
 		}
 	}
-	deadline = later(deadline, now)
+	deadline = tick.Later(deadline, now)
 	if !deadline.Before(m.nextTick) {
 		return false
 	}
@@ -469,7 +471,7 @@ func (m *monitor) checkTimeouts(now time.Time, peer *memberState) {
 }
 
 func (m *monitor) checkChannel(now time.Time, peer *memberState, ch *channelState, memberIdle time.Duration) {
-	channelIdle := now.Sub(later(ch.LastReceived, peer.verdictTime)) // The time before the member became Up does not count.
+	channelIdle := now.Sub(tick.Later(ch.LastReceived, peer.verdictTime)) // The time before the member became Up does not count.
 	channelTimedOut := channelIdle > missesUntilChannelLost*m.interval
 	memberIsAlive := memberIdle <= m.memberTimeout()
 	receivedRecently := !ch.LastReceived.IsZero() && now.Sub(ch.LastReceived) <= m.memberTimeout()
@@ -505,16 +507,9 @@ func (m *monitor) udpSuffices(now time.Time, host string) bool {
 func (peer *memberState) lastHeard() time.Time {
 	last := peer.verdictTime
 	for _, ch := range peer.channels {
-		last = later(last, ch.LastReceived)
+		last = tick.Later(last, ch.LastReceived)
 	}
 	return last
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }
 
 // A repeated challenge reuses the nonce for half of nonceLifetime, so that a slow response to an earlier attempt still counts.

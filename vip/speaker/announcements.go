@@ -1,6 +1,10 @@
 package speaker
 
-import "time"
+import (
+	"time"
+
+	"headgate/internal/tick"
+)
 
 // announcements times an owner's gratuitous ARP or NDP packets. One packet satisfies everything that is due at that moment.
 type announcements struct {
@@ -27,7 +31,7 @@ func (a *announcements) outlast(now time.Time, otherLifetime time.Duration) {
 	}
 }
 
-func (a *announcements) defend(now time.Time) { a.defendAt = later(now, a.last.Add(defenseGap)) }
+func (a *announcements) defend(now time.Time) { a.defendAt = tick.Later(now, a.last.Add(defenseGap)) }
 
 func (a *announcements) isDefending() bool { return !a.defendAt.IsZero() }
 
@@ -47,7 +51,7 @@ func (a *announcements) markContested(now time.Time, d time.Duration) {
 }
 
 func (a *announcements) keepQuiet(now time.Time, d time.Duration) {
-	a.quietUntil = later(a.quietUntil, now.Add(d))
+	a.quietUntil = tick.Later(a.quietUntil, now.Add(d))
 }
 
 func (a *announcements) endQuiet() { a.quietUntil = time.Time{} }
@@ -79,5 +83,5 @@ func (a *announcements) next(now time.Time) time.Time {
 	if !a.defendAt.IsZero() && a.defendAt.Before(next) {
 		next = a.defendAt
 	}
-	return later(next, a.quietUntil)
+	return tick.Later(next, a.quietUntil)
 }

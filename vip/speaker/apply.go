@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"headgate/internal/retry"
+	"headgate/internal/tick"
 )
 
 // reconcileKernelAddresses makes the kernel's addresses match the VIPs that this host has decided to own. It runs before this host
@@ -341,7 +342,7 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 	// wakeBy is for work that stays due until it is done. If t has passed, the machine runs again at once.
 	wakeBy := func(t time.Time) {
 		if !t.IsZero() && t.Before(next) {
-			next = later(t, now)
+			next = tick.Later(t, now)
 		}
 	}
 	// wakeIfUpcoming is for the end of a waiting period, which needs no wake-up once it has passed.
@@ -362,7 +363,7 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 	// The addresses must be refreshed before they expire.
 	if len(m.triedAddresses) > 0 {
 		refreshAt := m.appliedAt.Add(m.appliedLifetime / refreshesPerLifetime)
-		wakeBy(later(refreshAt, m.retryAt))
+		wakeBy(tick.Later(refreshAt, m.retryAt))
 	}
 	if m.addressesMayHaveChanged || m.applyFailed {
 		wakeBy(m.retryAt)

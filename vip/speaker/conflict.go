@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"headgate/internal/tick"
 	"headgate/vip/election"
 )
 
@@ -189,7 +190,7 @@ func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAdd
 		m.noteSilentRival(vip, peer, now)
 	case peer != nil || !m.proxyHealthFor(vip).Ready: // A host that can serve never gives way to an unknown machine.
 		vip.announcements.markContested(now, conflictAnnounceFor)
-		vip.rivals.scheduleProbe(later(now, vip.announcements.last.Add(rivalProbeDelay)))
+		vip.rivals.scheduleProbe(tick.Later(now, vip.announcements.last.Add(rivalProbeDelay)))
 	}
 }
 
@@ -240,11 +241,4 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	}
 	m.giveUp(vip, now, c)
 	vip.takeover.noteLostTo(now, rivalMAC)
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }

@@ -4,6 +4,7 @@ import (
 	"net"
 	"time"
 
+	"headgate/internal/tick"
 	"headgate/vip/grade"
 	"headgate/vip/served"
 )
@@ -147,7 +148,7 @@ func (m *machine) noteSilentRival(vip *vipState, peer *member, now time.Time) {
 	vip.announcements.markContested(now, conflictAnnounceFor) // frames may be lost, so repeat until one host gives way
 	probeAt := now.Add(rivalProbeDelay)
 	if m.proxyHealthFor(vip).Ready { // Otherwise this host loses in any case.
-		probeAt = later(probeAt, vip.announcements.quietUntil)
+		probeAt = tick.Later(probeAt, vip.announcements.quietUntil)
 	}
 	vip.rivals.scheduleProbe(probeAt)
 }

@@ -11,6 +11,7 @@ import (
 	"headgate/api/admin"
 	"headgate/cmd/headgate/text/terminal"
 	"headgate/gateway/model"
+	"headgate/internal/units"
 	"headgate/ops/routes"
 )
 
@@ -107,7 +108,7 @@ func routeBackends(r routes.Route) string {
 	namespace, _, _ := strings.Cut(r.Object, "/")
 	var backends []string
 	for _, b := range r.Backends {
-		details := countOf(b.Peers, "pod") + ifElse(b.Canary != nil, ", canary", "")
+		details := units.FormatCount(b.Peers, "pod") + ifElse(b.Canary != nil, ", canary", "")
 		if b.Weight != nil {
 			details += fmt.Sprintf(", weight %d", *b.Weight)
 		}

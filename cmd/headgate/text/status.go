@@ -13,6 +13,7 @@ import (
 	"headgate/cmd/headgate/text/terminal"
 	"headgate/gateway/failure"
 	"headgate/internal/health"
+	"headgate/internal/units"
 	"headgate/ops/overview"
 )
 
@@ -69,7 +70,7 @@ func countErrorsAndWarnings(problems []admin.Problem) string {
 			warnings++
 		}
 	}
-	return countOf(len(problems)-warnings, "error") + ", " + countOf(warnings, "warning")
+	return units.FormatCount(len(problems)-warnings, "error") + ", " + units.FormatCount(warnings, "warning")
 }
 
 func isListedAsCause(f failure.Summary, conditions health.List, problems []admin.Problem) bool {
@@ -111,7 +112,7 @@ func formatHeadline(state health.State, causes []overview.Attention) string {
 		}
 	}
 	if state == health.OK && errorCount > 0 {
-		return fmt.Sprintf("%s, but the objects have %s", state, countOf(errorCount, "error"))
+		return fmt.Sprintf("%s, but the objects have %s", state, units.FormatCount(errorCount, "error"))
 	}
 	return formatState(state)
 }
@@ -138,11 +139,6 @@ func (p *statusPage) printCauses(causes []overview.Attention) {
 	if omitted > 0 {
 		p.ContinueEntry("- and %d more of these kinds; add --verbose to see them", omitted)
 	}
-}
-
-// countOf suits only nouns whose plural ends in a plain "s".
-func countOf(n int, noun string) string {
-	return fmt.Sprintf("%d %s%s", n, noun, ifElse(n == 1, "", "s"))
 }
 
 func (p *statusPage) printSource(s admin.Status) {
@@ -172,8 +168,8 @@ func (p *statusPage) printRevision(s admin.Status) {
 		p.AddLine("serves", "the state that the proxy already has; counts are not available, because the state log has a different revision")
 	} else {
 		c := s.Counts
-		p.AddLine("serves", "%s, %s, %s, %s, %s", countOf(c.Hostnames, "hostname"), countOf(c.Routes, "route"),
-			countOf(c.Upstreams, "Service port"), countOf(c.Endpoints, "endpoint"), countOf(c.Certificates, "certificate"))
+		p.AddLine("serves", "%s, %s, %s, %s, %s", units.FormatCount(c.Hostnames, "hostname"), units.FormatCount(c.Routes, "route"),
+			units.FormatCount(c.Upstreams, "Service port"), units.FormatCount(c.Endpoints, "endpoint"), units.FormatCount(c.Certificates, "certificate"))
 	}
 	if lastGood := s.LastKnownGoodState; lastGood != nil {
 		age := ""
@@ -237,7 +233,7 @@ func (p *statusPage) printGroup(g admin.Group) {
 		return
 	}
 	p.AddLine("group", "compared with %s: %s",
-		countOf(g.Compared, "other host"), ifElse(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
+		units.FormatCount(g.Compared, "other host"), ifElse(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
 }
 
 func formatBytes(n int64) string {
@@ -257,7 +253,7 @@ func shortenHash(hash string) string {
 
 func (p *statusPage) printHealthChecks(h admin.Health) {
 	if h.Down > 0 || p.verbose && h.Up+h.Unknown > 0 {
-		p.AddLine("health checks", "%s up, %d down, %d not yet known", countOf(h.Up, "endpoint"), h.Down, h.Unknown)
+		p.AddLine("health checks", "%s up, %d down, %d not yet known", units.FormatCount(h.Up, "endpoint"), h.Down, h.Unknown)
 	}
 	if len(h.AllDown) > 0 {
 		p.ContinueEntry("if all endpoints of a Service port are down, they still get requests")

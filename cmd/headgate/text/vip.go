@@ -11,6 +11,7 @@ import (
 	"headgate/api/vipclient"
 	"headgate/cmd/headgate/text/terminal"
 	"headgate/internal/health"
+	"headgate/internal/units"
 	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
 )
@@ -100,7 +101,7 @@ func (p *vipPage) printServices(s *vipclient.Services) {
 		return
 	}
 	p.AddLine("services", "%d %s, %s forwarded by the kernel; see 'headgate services'",
-		s.Addresses, ifElse(s.Addresses == 1, "address", "addresses"), countOf(s.InKernel, "port"))
+		s.Addresses, ifElse(s.Addresses == 1, "address", "addresses"), units.FormatCount(s.InKernel, "port"))
 	for _, h := range s.Copies.Hosts {
 		if h.InSync {
 			p.ContinueEntry("%d connections are copied to %s", s.Copies.Flows, h.Host)

@@ -1,13 +1,12 @@
 package gatewayapi
 
 import (
-	"strings"
-
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/internal/textfile"
 )
 
 // maxMessageBytes limits a condition's message, so that a whole status stays far below the API server's size limit.
@@ -67,10 +66,7 @@ func conditionTrueUnless[T ~string](meta *snapshot.Meta, name T, f *fault) metav
 // conditionTrue builds a status condition that is True, with the reason and message of f. That suits condition types for which True
 // reports an error, such as Conflicted.
 func conditionTrue[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condition {
-	message := f.String()
-	if len(message) > maxMessageBytes {
-		message = strings.ToValidUTF8(message[:maxMessageBytes], "") + "…"
-	}
+	message := textfile.Shorten(f.String(), maxMessageBytes)
 	return metav1.Condition{
 		Type: string(name), Status: metav1.ConditionTrue, ObservedGeneration: meta.Generation, Reason: f.reason, Message: message,
 	}

@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/internal/lazyregexp"
@@ -25,7 +26,6 @@ const (
 )
 
 var (
-	validMatchName  = lazyregexp.New("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$") // an HTTP token, such as a header name
 	validHTTPMethod = lazyregexp.New(`^(GET|HEAD|POST|PUT|DELETE|CONNECT|OPTIONS|TRACE|PATCH)$`)
 )
 
@@ -221,7 +221,7 @@ func (m *matchReader) readValues(listField string, entries []rawValueMatch) []mo
 		if slices.ContainsFunc(matches, func(other model.ValueMatch) bool { return other.Name == entry.name }) {
 			continue
 		}
-		if !validMatchName.MatchString(entry.name) {
+		if !filter.IsToken(entry.name) {
 			m.reportInvalid(field+".name", "%s is not a name; write letters, digits and \"-\"", model.QuoteWord(entry.name))
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -28,7 +29,6 @@ const prunedSessionsMessage = "a change of the CRDs has dropped the name or life
 
 var (
 	validDuration          = lazyregexp.New(`^([0-9]{1,5}(h|m|s|ms)){1,4}$`) // such as 1m30s (GEP-2257)
-	validSessionCookieName = lazyregexp.New("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$")
 	validSessionHeaderName = lazyregexp.New(`^[A-Za-z0-9-]{1,256}$`)
 	// framingHeader matches headers that HTTP itself needs, and that therefore cannot carry a session.
 	framingHeader = lazyregexp.New(`(?i)^(content-.*|transfer-encoding|connection|keep-alive|upgrade|te|trailer|host|cookie|set-cookie)$`)
@@ -123,7 +123,7 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 
 	switch kind := valueOr(in.Type, gatewayv1.CookieBasedSessionPersistence); kind {
 	case gatewayv1.CookieBasedSessionPersistence:
-		if !validSessionCookieName.MatchString(out.Name) {
+		if !filter.IsToken(out.Name) {
 			r.reportInvalid(fieldPrefix+"cookie.name",
 				model.QuoteWord(out.Name)+` is not a cookie name; write up to 256 letters, digits, "-" and "_"`)
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	corev1 "k8s.io/api/core/v1"
 	eventsv1 "k8s.io/api/events/v1"
@@ -15,6 +14,7 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/internal/textfile"
 )
 
 const (
@@ -168,11 +168,11 @@ func (w *Writer) buildEvent(tracked *trackedEvent) *eventsv1.Event {
 		ObjectMeta:          metav1.ObjectMeta{Namespace: tracked.namespace(), Name: tracked.eventName()},
 		EventTime:           metav1.NowMicro(),
 		ReportingController: reportingController,
-		ReportingInstance:   truncate(w.config.Identity, instanceLimit),
+		ReportingInstance:   textfile.Shorten(w.config.Identity, instanceLimit),
 		Action:              action,
 		Reason:              string(tracked.key.reason),
 		Regarding:           objectReference(tracked.object),
-		Note:                truncate(tracked.key.message, noteLimit),
+		Note:                textfile.Shorten(tracked.key.message, noteLimit),
 		Type:                tracked.eventType,
 	}
 }
@@ -202,16 +202,4 @@ func objectReference(o problem.Object) corev1.ObjectReference {
 		version = kind.APIVersion()
 	}
 	return corev1.ObjectReference{Kind: o.Kind, APIVersion: version, Namespace: o.Namespace, Name: o.Name, UID: types.UID(o.UID)}
-}
-
-func truncate(s string, limit int) string {
-	if len(s) <= limit {
-		return s
-	}
-	const ellipsis = "…"
-	end := limit - len(ellipsis)
-	for end > 0 && !utf8.RuneStart(s[end]) {
-		end--
-	}
-	return s[:end] + ellipsis
 }

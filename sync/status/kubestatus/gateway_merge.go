@@ -10,6 +10,8 @@ import (
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/internal/textfile"
 )
 
 // Size limits that the Gateway API CRDs impose on a status.
@@ -142,7 +144,7 @@ func (m statusMerger) mergeConditions(have, want []metav1.Condition) []metav1.Co
 	}
 	for _, c := range want {
 		c.LastTransitionTime = m.now // SetStatusCondition uses this only if the condition is new or its status changes.
-		c.Message = truncate(c.Message, maxMessage)
+		c.Message = textfile.Shorten(c.Message, maxMessage)
 		apimeta.SetStatusCondition(&out, c)
 	}
 	// Stay within the CRD's limit. If the object already has more conditions, its CRD evidently allows that many.

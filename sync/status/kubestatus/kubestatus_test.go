@@ -287,12 +287,6 @@ func TestEventsRespectAPIServerLimits(t *testing.T) {
 	if got := w.buildEvent(clusterScoped).Namespace; got != "default" {
 		t.Errorf("the Event of a cluster-scoped object is in namespace %s, want default", got)
 	}
-	// The limit is 8 bytes. Each umlaut takes two bytes, and the ellipsis takes three.
-	for in, want := range map[string]string{"": "", "abc": "abc", "äöüä": "äöüä", "äöüäö": "äö…"} {
-		if got := truncate(in, 8); got != want {
-			t.Errorf("%q: got %q, want %q", in, got, want)
-		}
-	}
 }
 
 func TestWriteTrackerBatchesAndBacksOff(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"headgate/gateway/problem"
+	"headgate/internal/textfile"
 )
 
 // Any client can cause Events about failing requests, so they are rate-limited. The limits apply per edge host, over a sliding window
@@ -106,7 +107,7 @@ func (w *Writer) writeTrafficEvent(ctx context.Context, e TrafficEvent, now time
 	// the same on all hosts. The Note is replaced below.
 	event := w.buildEvent(&trackedEvent{key: e.key(), object: e.Object, eventType: corev1.EventTypeWarning})
 	event.Name = fmt.Sprintf("%s.%x", event.Name, now.Truncate(trafficPeriod).Unix())
-	event.Note = truncate(e.Message, noteLimit)
+	event.Note = textfile.Shorten(e.Message, noteLimit)
 	_, err := w.createEvent(ctx, event)
 	return err
 }
