@@ -50,7 +50,7 @@ func dynamicClient(kubeconfig, kubeContext, headgateVersion string) (dynamic.Int
 //
 // A kind whose CRD is not installed has no objects. But an unreadable kind, such as one that RBAC forbids, is never treated as empty.
 // If the migration requires the kind, the Reader fails. Otherwise it adds a finding to the migration report that the kind could not be
-// assessed ("not judged").
+// assessed.
 type Reader struct {
 	client dynamic.Interface
 	// versions has the preferred version of each resource that the cluster serves.
@@ -165,11 +165,13 @@ func (r *Reader) tolerateUnreadable(k framework.Kind, err error) bool {
 	finding := report.Finding{Level: report.Different, Subject: kubectlNameOf(k)}
 	switch {
 	case apierrors.IsForbidden(err) && k.IfUnreadable != "":
-		finding.Message = "not judged: the kubeconfig may not read them, so " + k.IfUnreadable + "; use one that may"
+		finding.Message = "these objects were not examined, because the kubeconfig lacks permission to read them, so " + k.IfUnreadable + "; " +
+			"use a kubeconfig that has it"
 	case k.OnlyForNetworkPolicies:
 		// The migration reads this kind only to warn of network policies that would block headgate. The generated files do not depend
 		// on it, so any error is tolerable.
-		finding.Message = fmt.Sprintf("not judged: listing them has failed (%v), so %s; try again once 'kubectl get -A %s' works",
+		finding.Message = fmt.Sprintf(
+			"these objects were not examined, because listing them failed (%v), so %s; try again once 'kubectl get -A %s' works",
 			err, k.IfUnreadable, finding.Subject)
 		// Cause identifies the finding across runs, so it leaves out the text of the error, which may change.
 		finding.Cause = report.CauseID(finding.Subject, k.IfUnreadable)

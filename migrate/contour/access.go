@@ -78,12 +78,13 @@ func (h *host) convertRateLimit(rule *framework.Rule, routeField framework.Field
 	}
 	for _, global := range []framework.Field{routeField.Get("rateLimitPolicy.global"), hostPolicy.Get("global")} {
 		if global.Exists() && !global.Get("disabled").Bool() {
-			global.Differs("headgate asks no rate limit service, so this limit does not apply; write limits in an EdgePolicy")
+			global.Differs("headgate does not use a rate limit service, so this limit does not apply; set limits in an EdgePolicy")
 		}
 	}
 	if local.Exists() {
 		limit := framework.Map{"requests": local.Get("requests").Int(), "per": local.Get("unit").Text()}
-		local.Differs("the limit counts for each client address instead of all together, has no burst, and answers a plain 429")
+		local.Differs(
+			"the limit applies to each client IP instead of to all clients together; it has no burst, and excess requests get a plain 429")
 		rule.Policies = append(rule.Policies, h.Policy(local, local.Object().Name+"-limit", framework.Map{"limits": []framework.Map{limit}}))
 	}
 }
@@ -125,7 +126,7 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 	issuer := provider.Get("issuer").Text()
 	audiences := provider.Get("audiences").Texts()
 	if issuer == "" {
-		provider.FailClosed("headgate checks the issuer of every token; add issuer")
+		provider.FailClosed("headgate checks the issuer of every token; set the field issuer")
 		return nil
 	}
 	// Envoy accepts tokens without the claims exp and sub. It requires aud only if the provider lists audiences.
@@ -147,8 +148,8 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 		}
 	}
 	if validation := remote.Get("validation"); validation.Exists() {
-		validation.Differs("the server of the keys is verified with the authorities of the edge host; to use others, " +
-			"put them into a ConfigMap and name it in jwt.ca")
+		validation.Differs(
+			"the JWKS server is verified with the edge host's CAs; to use other CAs, put them into a ConfigMap and name it in jwt.ca")
 	}
 	return jwt
 }
@@ -190,8 +191,8 @@ func (c *converter) addGlobalAuth(rule *framework.Rule) {
 	}
 }
 
-const contextUnsupportedMessage = "ExternalAuth sends no context, and the server may decide by it; " +
-	"have the server decide by host and path, and remove the field"
+const contextUnsupportedMessage = "ExternalAuth cannot send a context, which the server may need for its decision; " +
+	"make the server decide by host and path, and remove this field"
 
 func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field) {
 	rule.From = append(rule.From, server)
@@ -225,14 +226,16 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 		auth.ForwardBody = &gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size, math.MaxUint16))}
 		usesUnsupportedOption := body.Get("packAsBytes").Bool() || body.Get("allowPartialMessage").Bool()
 		if usesUnsupportedOption || size > math.MaxUint16 {
-			body.Differs("the server gets whole bodies of up to %d bytes, and larger ones are refused with 413", auth.ForwardBody.MaxSize)
+			body.Differs(
+				"the authorization server gets request bodies of up to %d bytes in full, and larger requests are rejected with 413",
+				auth.ForwardBody.MaxSize)
 		}
 	}
 	if authContext := server.Get("authPolicy.context"); len(authContext.Keys()) > 0 {
 		authContext.FailClosed(contextUnsupportedMessage)
 	}
 	if failOpen := server.Get("failOpen"); failOpen.Bool() {
-		failOpen.Differs("requests get 500 while the server does not answer")
+		failOpen.Differs("requests get 500 while the authorization server does not respond")
 	}
 	if timeout := server.Get("responseTimeout"); timeout.Exists() {
 		timeout.Note("this timeout is left out; headgate waits 10 s for the authorization server")
@@ -245,7 +248,7 @@ func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.Bac
 	services := spec.Get("services").Items()
 	services[0].Get("weight").AcceptInt()
 	for _, further := range services[1:] {
-		further.Differs("ExternalAuth asks one Service, the first of the list")
+		further.Differs("ExternalAuth supports only one Service, so only the first in the list is used")
 	}
 	spec.Get("protocolVersion").AcceptText() // there is only v3
 	backend := c.backend(services[0])

@@ -56,7 +56,7 @@ func (c conditions) combinedWith(list framework.Field) conditions {
 			}
 			pathCount++
 			if pathCount > 1 || text[0] != '/' {
-				item.FailClosed("Contour takes one path for each list of conditions, and it must begin with a slash")
+				item.FailClosed("Contour accepts only one path in a list of conditions, and that path must begin with a slash")
 				continue
 			}
 			c.kind = pathKind(kind)
@@ -106,7 +106,7 @@ func readCondition(c valueCondition) valueCondition {
 		c.negated = absent
 		c.matchesIfMissing = absent
 	case c.pattern == "":
-		c.field.FailClosed("the condition compares nothing; write exact, contains, regex or present")
+		c.field.FailClosed("the condition has no comparison; set exact, contains, regex or present")
 		c.pattern = ".*"
 	}
 	return c
@@ -186,7 +186,7 @@ func (r *route) requireOppositeRoutes(byConditions map[string]*route) {
 		opposite.valueConditions[i].negated = false
 		opposite.valueConditions[i].matchesIfMissing = false
 		if byConditions[opposite.key()] == nil {
-			v.field.FailClosed("Gateway API cannot match a missing header; add a route with the opposite condition, which then goes first")
+			v.field.FailClosed("Gateway API cannot match on a missing header; add a route with the opposite condition, which then takes precedence")
 		}
 	}
 }
@@ -325,7 +325,7 @@ func addValueMatch(m *gatewayv1.HTTPRouteMatch, sameName []valueCondition) {
 	case name == ":method" && isExact:
 		m.Method = new(gatewayv1.HTTPMethod(value))
 	case strings.HasPrefix(name, ":"):
-		first.field.FailClosed("of the pseudo-headers, a match can compare :authority, and :method exactly")
+		first.field.FailClosed("the only pseudo-headers that can be matched are :authority, and :method with an exact value")
 	default:
 		header := gatewayv1.HTTPHeaderMatch{Name: gatewayv1.HTTPHeaderName(name), Value: value}
 		if !isExact {

@@ -3,9 +3,7 @@
 // package does no I/O.
 package contour
 
-import (
-	"headgate/migrate/framework"
-)
+import "headgate/migrate/framework"
 
 const (
 	group            = "projectcontour.io"
@@ -102,7 +100,8 @@ func (c *converter) addGlobalAuthToCopiedRoutes() {
 			}
 		}
 		if r.Kind == "GRPCRoute" && c.hasGlobalAuth() {
-			r.Source.Get("spec.rules").FailClosed("globalExtAuth applies to it, and a GRPCRoute has no ExternalAuth filter; write an HTTPRoute")
+			r.Source.Get("spec.rules").FailClosed(
+				"globalExtAuth applies to this route, but a GRPCRoute has no ExternalAuth filter; use an HTTPRoute instead")
 		}
 	}
 }

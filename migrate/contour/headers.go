@@ -41,7 +41,8 @@ func forEachHeaderEdit(policy framework.Field, variables *strings.Replacer, edit
 	set := func(name string, field framework.Field) {
 		value := variables.Replace(field.Text())
 		if envoyVariable.MatchString(value) {
-			field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
+			field.Differs(
+				"headgate does not support variables in header values, so the header %s is not set; if a client sends it, it is removed", name)
 			value = ""
 		}
 		edit(name, value)

@@ -85,7 +85,8 @@ func (c *converter) closeHostsThatContourRejects(hosts []*host) {
 func (c *converter) warnOfUnservedProxies() {
 	for _, proxy := range c.Objects(kindProxy) {
 		if status := proxy.Get("status.currentStatus"); status.Peek() == "invalid" {
-			status.Differs("Contour calls it invalid, so the copy may serve what Contour does not; correct what its status says, or delete it")
+			status.Differs("Contour reports this object as invalid, so the copy may serve requests that Contour does not; " +
+				"fix the error in its status, or delete it")
 		}
 		if !c.included[proxy] && !proxy.Get("spec.virtualhost").Exists() {
 			ignoreClass(proxy)
@@ -177,13 +178,13 @@ func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 		}
 		switch {
 		case combined.kind != m.conditions.kind:
-			reject("an include may have no exact or regex condition, so Contour ignores it")
+			reject("Contour ignores this include, because an include cannot have an exact or regex condition")
 		case child == nil:
 			reject("HTTPProxy %s/%s is not in the input; add it, or remove the include", namespace, name)
 		case slices.Contains(ancestors, child):
-			reject("%s includes itself this way; remove the include", child)
+			reject("this include creates a cycle that leads back to %s; remove the include", child)
 		case child.Get("spec.virtualhost").Exists():
-			reject("%s has a virtualhost, and Contour includes no root; remove the include", child)
+			reject("%s has a virtualhost, and Contour cannot include a root HTTPProxy; remove the include", child)
 		case len(h.members)+len(ancestors) > maxMembers:
 			reject("the host has more than %d includes; split it", maxMembers)
 		default:

@@ -38,7 +38,7 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 			return
 		}
 		if len(r.On) == 1 {
-			allowHTTP.FailClosed("a host of the Ingress has no TLS either, so Contour does not serve it")
+			allowHTTP.FailClosed("this annotation turns off plain HTTP, and a host of the Ingress has no TLS, so Contour does not serve it")
 			return
 		}
 		r.On = slices.DeleteFunc(r.On, func(listener framework.Listener) bool { return listener.Protocol == gatewayv1.HTTPProtocolType })

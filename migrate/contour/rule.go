@@ -35,7 +35,7 @@ func (h *host) preserveStringPrefix(rule *framework.Rule, definingProxy *member,
 	includedAt := definingProxy.conditions.path
 	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == includedAt
 	if isDelegatedPrefix {
-		r.field.Differs("%s", framework.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
+		r.field.Differs("%s", framework.PrefixDiffers(r.path, "go to other rules", "a delegated path must consist of whole segments"))
 		return
 	}
 	rule.StringPrefix = r.path
@@ -97,7 +97,8 @@ func (r *route) convertPrefixRewrite(rule *framework.Rule) {
 	// When the prefix "/" is replaced, Envoy drops the slash after the replacement, and headgate keeps it.
 	matchesAllPaths := r.path == "" || r.path == "/"
 	if matchesAllPaths && !strings.HasSuffix(replacement, "/") {
-		r.field.Get("pathRewritePolicy").Differs("Envoy turns /a into %sa, and headgate into %[1]s/a; end the replacement with a slash",
+		r.field.Get("pathRewritePolicy").Differs(
+			"Envoy rewrites /a to %sa, but headgate rewrites it to %[1]s/a; end the replacement with a slash",
 			replacement)
 	}
 }
@@ -199,7 +200,7 @@ func retriedCodes(field framework.Field, retryConditions []string, retriable []i
 			codes = append(codes, retriable...)
 		case "reset", "reset-before-request", "connect-failure", "refused-stream": // always retried
 		default:
-			field.Differs("only statuses, timeouts and failed connections are retried")
+			field.Differs("headgate retries only after error statuses, timeouts and failed connections")
 		}
 	}
 	slices.Sort(codes)

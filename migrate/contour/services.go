@@ -189,8 +189,8 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework
 	case "Cookie":
 		rule.SessionPersistence = &gatewayv1.SessionPersistence{}
 	case "RequestHash":
-		policy.Differs("a route cannot hash requests, so its pods take turns; to keep a client on one pod, write sessionPersistence, " +
-			"or sessionAffinity in the Service")
+		policy.Differs("a route cannot balance by a hash of the request, so it uses round robin; " +
+			"to keep a client on one pod, set sessionPersistence, or sessionAffinity in the Service")
 	}
 	c.convertHealthCheck(section, checkType, annotate)
 }

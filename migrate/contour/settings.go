@@ -77,7 +77,8 @@ func (c *converter) collectConfigResources() (specs []framework.Field) {
 		specs = append(specs, resource.Get("spec.runtimeSettings"))
 		if f := resource.Get("spec.envoy.networkPublishing.type"); f.Peek() == "ClusterIPService" {
 			c.CloseAll(f,
-				"Contour is reachable only inside the cluster, and headgate is on the edge; leave this object out of the input, with its Gateways")
+				"Contour is reachable only inside the cluster, but headgate would expose its routes at the edge; "+
+					"remove this object and its Gateways from the input")
 		}
 	}
 	return specs
@@ -104,7 +105,8 @@ func (c *converter) readCommandLines(configurationsFound int) {
 			c.readFlags(args)
 			configurationMayBeMissing := configurationsFound == 0 && c.inputMayBeIncomplete()
 			if configurationMayBeMissing && slices.ContainsFunc(args.Texts(), isConfigFlag) {
-				c.CloseAll(args, "the configuration that they name is not in the input, and its globalExtAuth may restrict access; add it")
+				c.CloseAll(args,
+					"these arguments name a configuration that is not in the input, and its globalExtAuth may restrict access; add it to the input")
 			}
 		}
 	}
@@ -155,7 +157,8 @@ func (c *converter) readFlags(field framework.Field) {
 
 func (c *converter) warnBehindLoadBalancer(field framework.Field, key string) {
 	field.Differs(
-		"Envoy runs behind a load balancer; if headgate does too, set trustedProxies and %s, or address lists will check the load balancer", key)
+		"Envoy runs behind a load balancer; if headgate will too, set trustedProxies and %s, "+
+			"or IP allowlists will check the load balancer's address", key)
 }
 
 // Only one global authorization server can be converted, so a second one must equal the first.
@@ -168,7 +171,7 @@ func (c *converter) setGlobalAuth(auth framework.Field) {
 	auth.MarkConverted()
 	if !reflect.DeepEqual(first.Peek(), auth.Peek()) {
 		c.CloseAll(auth,
-			"%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",
+			"%s names a different authorization server, and it is unknown which routes use which server; convert one installation at a time",
 			first.Object())
 	}
 }

@@ -62,7 +62,7 @@ func (h *host) convertTLSListener() *framework.Listener {
 	}
 	warnAboutTLSVersions(tls.Get("minimumProtocolVersion"), tls.Get("maximumProtocolVersion"))
 	if fallback := tls.Get("enableFallbackCertificate"); fallback.Bool() {
-		fallback.Differs("a client that sends no server name does not reach a listener with a hostname")
+		fallback.Differs("clients that send no server name (SNI) cannot reach a listener that has a hostname")
 	}
 	// Client certificates cannot be converted for a tcpproxy, whose listener has the protocol TLS. In that case the field stays unread, which
 	// makes the host fail closed.
@@ -74,7 +74,7 @@ func (h *host) convertTLSListener() *framework.Listener {
 }
 
 func warnAboutTLSVersions(lowest, highest framework.Field) {
-	const message = "all hostnames offer the same versions of TLS; set them with tls.protocols"
+	const message = "all hostnames share the same TLS versions; set them with tls.protocols"
 	if lowest.Text() == "1.3" {
 		lowest.Differs(message)
 	}
@@ -88,7 +88,8 @@ func (h *host) verifyClients(validation framework.Field) {
 	validation.Get("crlOnlyVerifyLeafCert").AcceptBool() // it has no effect without crlSecret
 	if validation.Get("skipClientCertValidation").Bool() || validation.Get("caSecret").Text() == "" {
 		validation.FailClosed(
-			"headgate verifies client certificates itself, and passes none on; name their authority in caSecret, without skipClientCertValidation")
+			"headgate verifies client certificates itself, and does not forward them; " +
+				"name their CA in caSecret, and remove skipClientCertValidation")
 		return
 	}
 	if forward := validation.Get("forwardClientCertificate"); forward.Exists() {
@@ -121,7 +122,8 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 			if service.Get("validation").Exists() {
 				h.convertBackendProtocol(service, backend, "tls")
 			} else {
-				protocol.FailClosed("headgate speaks TLS to the backend of a TLSRoute only if it can verify it; add validation")
+				protocol.FailClosed(
+					"headgate uses TLS to the backend of a TLSRoute only if it can verify the backend's certificate; set the field validation")
 			}
 		}
 		backend.Weight = weightOf(service, services)
@@ -153,7 +155,7 @@ func (h *host) followTCPIncludes(tlsRoute *framework.Route) framework.Field {
 		namespace := cmp.Or(include.Get("namespace").Text(), current.Namespace)
 		child := h.Find(kindProxy, namespace, include.Get("name").Text())
 		if child == nil || slices.Contains(visited, child) || child.Get("spec.virtualhost").Exists() {
-			tcpProxy.FailClosed("it has no services, and its include is missing from the input, a root, or part of a cycle")
+			tcpProxy.FailClosed("it has no services, and the HTTPProxy that it includes is missing from the input, is a root, or is part of a cycle")
 			return tcpProxy
 		}
 		ignoreClass(child)

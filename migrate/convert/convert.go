@@ -198,7 +198,7 @@ func (m *migration) reportHostConflicts() {
 			servedClasses := []string{"nginx", m.configFile.IngressClass}
 			if convertedHosts[host] && slices.Contains(servedClasses, framework.ClassOf(o)) {
 				m.addGeneralFinding(report.Different, o.String(),
-					"a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
+					"a converted route has the same host %s, and one address can serve only one of the two; give the Gateway its own address", host)
 			}
 		}
 	}

@@ -113,7 +113,7 @@ func (m *migration) planSecrets() {
 			commands = append(commands, command)
 		} else {
 			m.addGeneralFinding(report.Different, "Secret "+s.String(),
-				"it is made from values that no output shows; give --with-secrets, and apply secrets.yaml")
+				"this Secret is built from secret values, which are left out of the output; pass --with-secrets, and apply secrets.yaml")
 		}
 	}
 	if needsSecretsFile {

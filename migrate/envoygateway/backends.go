@@ -39,7 +39,8 @@ var envoyVariable = lazyregexp.New(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
 
 func reportHeaderVariables(r *framework.Route, rule *framework.Rule) {
 	if found := envoyVariable.FindString(report.CompactJSON(rule.Filters)); found != "" {
-		r.Source.Get("metadata.name").Differs("headgate sends %s as it is written; remove that header, or write a fixed value", found)
+		r.Source.Get("metadata.name").Differs(
+			"headgate sends %s literally, without substituting variables; remove that header, or give it a fixed value", found)
 	}
 }
 
@@ -127,7 +128,7 @@ func appProtocol(spec framework.Field) string {
 	h2c := slices.Contains(spec.Key("appProtocols").Texts(), "gateway.envoyproxy.io/h2c")
 	if spec.Key("tls").Exists() && spec.Get("tls.insecureSkipVerify").Bool() {
 		if sni := spec.Get("tls.sni"); sni.Exists() || h2c {
-			sni.Differs("an endpoint that is not verified gets HTTP/1.1, and no server name of your choice")
+			sni.Differs("without certificate verification, headgate uses HTTP/1.1 to the endpoint, and you cannot choose the server name (SNI)")
 		}
 		return "https"
 	}
@@ -165,7 +166,7 @@ func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snaps
 	if name := cmp.Or(f.Key("sni").Text(), host); name != "" {
 		c.BackendTLS(f, service, port, ca, name)
 	} else {
-		f.FailClosed("headgate verifies an endpoint by its name; write sni")
+		f.FailClosed("headgate needs a hostname to verify the endpoint's certificate; set the field sni")
 	}
 }
 

@@ -35,7 +35,7 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 		}
 		// An EdgePolicy has one such mapping for all providers, so each provider must agree with the one before it.
 		if i > 0 && !maps.Equal(providerClaims, forwardedClaims) {
-			provider.FailClosed("the claims of all providers go into the same headers; give them the same claimToHeaders")
+			provider.FailClosed("headgate copies the claims of all providers to the same headers; give all providers the same claimToHeaders")
 		}
 		forwardedClaims = providerClaims
 		c.checkRecomputeRoute(provider, r, slices.Collect(maps.Keys(providerClaims)))
@@ -91,8 +91,8 @@ func (c conversion) oidcMethod(section framework.Field) framework.Map {
 func acceptIDToken(provider, login framework.Field) {
 	provider.Key("remoteJWKS").MarkConverted()
 	if !providerReadsIDToken(provider, login) {
-		provider.FailClosed("beside oidc, a provider is converted only if it reads the cookie of the ID token, with the same issuer, " +
-			"and with clientID as its audience")
+		provider.FailClosed("together with oidc, a JWT provider is converted only if it reads the ID token's cookie, has the same issuer, " +
+			"and has clientID as its audience")
 	}
 }
 
@@ -170,7 +170,7 @@ func convertTokenSources(extractFrom framework.Field) (tokenSources []string) {
 			usualPrefix = "Bearer "
 		}
 		if prefix != usualPrefix {
-			header.Differs("the token follows the word Bearer in Authorization, and stands alone in any other header")
+			header.Differs("headgate expects the prefix Bearer in the Authorization header, and no prefix in any other header")
 		}
 	}
 	for _, name := range extractFrom.Key("cookies").Texts() {
@@ -182,7 +182,7 @@ func convertTokenSources(extractFrom framework.Field) (tokenSources []string) {
 	if !extractFrom.Exists() { // By default, Envoy also looks in the query.
 		extractFrom.Note("unlike Envoy, headgate does not read a token from the query parameter access_token")
 	} else if len(tokenSources) == 0 {
-		extractFrom.FailClosed("headgate reads tokens from headers and cookies; name one")
+		extractFrom.FailClosed("headgate reads tokens only from headers and cookies; name a header or a cookie")
 	}
 	return tokenSources
 }
@@ -201,8 +201,8 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 		rule.Key("name").MarkConverted()
 		cidrs := rule.Get("principal.clientCIDRs").Texts()
 		if len(cidrs) > 0 && slices.ContainsFunc(r.Gateways, c.clientIPMayDiffer) {
-			rule.FailClosed("headgate may find another address for a client than Envoy does; give all Gateways the same trustedCIDRs in a " +
-				"ClientTrafficPolicy, and no other detection")
+			rule.FailClosed("headgate may determine a different client IP than Envoy does; " +
+				"give all Gateways the same trustedCIDRs in a ClientTrafficPolicy, and remove other kinds of client IP detection")
 		}
 		if rule.Key("action").Text() == "Allow" {
 			entry := convertAllowRule(rule, cidrs)
@@ -215,9 +215,9 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 		// Any condition of a Deny rule other than its networks stays unread, which makes the routes fail closed.
 		deniedNetworks = append(deniedNetworks, cidrs...)
 		if len(cidrs) == 0 {
-			rule.FailClosed("a rule that denies is converted only if it has nothing but clientCIDRs")
+			rule.FailClosed("a Deny rule is converted only if clientCIDRs is its only condition")
 		} else if len(allowEntries) > 0 {
-			rule.Key("action").Differs("it also denies the clients that an earlier rule allows")
+			rule.Key("action").Differs("in headgate, this Deny rule also applies to clients that an earlier rule allows")
 		}
 	}
 	switch {
@@ -237,7 +237,7 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 func convertAllowRule(rule framework.Field, networks []string) framework.Map {
 	methods := rule.Get("operation.methods").Texts()
 	if slices.Contains(methods, "GET") && !slices.Contains(methods, "HEAD") {
-		rule.Get("operation.methods").Differs("headgate takes GET to include HEAD")
+		rule.Get("operation.methods").Differs("in headgate, a rule for GET also matches HEAD")
 	}
 	entry := withoutEmpty(framework.Map{"clients": networks, "methods": methods})
 	if f := rule.Get("principal.jwt"); f.Exists() {
@@ -257,7 +257,7 @@ func requiredClaims(principal framework.Field) map[string][]string {
 		return provider.Key("name").Text() == principal.Key("provider").Text()
 	})
 	if providerIndex < 0 {
-		principal.FailClosed("jwt.providers of this policy lacks its provider")
+		principal.FailClosed("this provider is not defined in the policy's jwt.providers")
 		return claims
 	}
 	issuer := providers[providerIndex].Key("issuer").Text()
@@ -274,12 +274,12 @@ func requiredClaims(principal framework.Field) map[string][]string {
 		if len(audiences) > 0 && len(otherAudiences) > 0 && !sharesAudience {
 			claims["aud"] = audiences
 		} else {
-			principal.FailClosed("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
+			principal.FailClosed("headgate distinguishes providers by issuer and audiences; give providers with the same issuer different audiences")
 			delete(claims, "aud")
 		}
 	}
 	if scopes := principal.Key("scopes").Texts(); len(scopes) > 1 {
-		principal.Key("scopes").FailClosed("a rule of headgate cannot demand several scopes at once")
+		principal.Key("scopes").FailClosed("an allow rule in headgate cannot require several scopes at once")
 	} else if len(scopes) == 1 {
 		claims["scope"] = scopes
 	}
@@ -293,9 +293,10 @@ func requiredClaims(principal framework.Field) map[string][]string {
 		isEmailWithWildcard := name == "email" && strings.Contains(strings.Join(values, ""), "*")
 		if isRequiredTwice || isScope || isEmailWithWildcard {
 			claim.FailClosed(
-				"headgate would admit more: it has one list for each claim, splits scopes at spaces, and reads * in email as any address")
+				"headgate would admit more clients than Envoy does: it accepts any listed value of a claim, splits scopes at spaces, " +
+					"and treats * in email as a wildcard")
 		} else if name == "email" {
-			claim.Differs("the address counts only if the token has email_verified, and its case is ignored")
+			claim.Differs("the email address matches only if the token has email_verified, and it is compared case-insensitively")
 		}
 		claims[name] = values
 	}

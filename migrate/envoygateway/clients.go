@@ -27,7 +27,7 @@ func (c conversion) convertClientTraffic(spec framework.Field, t framework.Targe
 	if f := spec.Get("tls.minVersion"); f.Text() == "1.3" {
 		c.RequestSetting(f, "tls.protocols", "TLSv1.3")
 	} else if f.Text() == "1.0" || f.Text() == "1.1" {
-		f.Differs("headgate wants TLS 1.2 unless tls.protocols says otherwise")
+		f.Differs("headgate requires at least TLS 1.2, unless you change tls.protocols")
 	}
 	acceptIfValue(spec.Get("tls.maxVersion"), "1.3", "Auto")
 	acceptIfValue(spec.Get("path.escapedSlashesAction"), "KeepUnchanged")
@@ -94,7 +94,7 @@ func (c conversion) convertClientTimeouts(httpTimeouts framework.Field) {
 		c.setTimeout(f, longestTimeout, "http.headerTimeout")
 	}
 	if f := httpTimeouts.Key("requestReceivedTimeout"); f.Duration() > 0 { // 0 means no limit, which is also headgate's default
-		f.Note("headgate limits each pause in a request to this time, and not the whole request")
+		f.Note("in headgate, this timeout limits each pause in a request, not the whole request")
 		c.setTimeout(f, time.Hour, "clientBodyTimeout")
 	}
 }
@@ -171,11 +171,11 @@ func (c conversion) convertClientIPDetection(spec framework.Field) {
 				"limit trustedProxies to the networks of your proxy")
 			c.requestTrustedProxies(f, c.trustedProxyCIDRs)
 		case strings.HasSuffix(f.Path(), "Protocol"): // proxyProtocol or enableProxyProtocol
-			f.Differs("connections with a PROXY header fail; if all have one, set listeners.proxyProtocol and trustedProxies, " +
-				"which is not possible on a Gateway's own address")
+			f.Differs("connections with a PROXY header will fail; " +
+				"if all connections have one, set listeners.proxyProtocol and trustedProxies, which does not work on a Gateway's own address")
 		default:
-			f.Differs("headgate sees the address of the proxy in front of it, until headgate.yaml names that in trustedProxies and says " +
-				"how it tells the client's")
+			f.Differs("headgate treats the proxy in front of it as the client; " +
+				"list that proxy in trustedProxies, and set useForwardedHeaders or listeners.proxyProtocol in headgate.yaml")
 		}
 	}
 	if f := spec.Get(trustedCIDRsPath); f.Exists() {

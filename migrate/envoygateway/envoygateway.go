@@ -214,7 +214,7 @@ func (c conversion) attachToCoveredRules(byRule map[*framework.Rule][]attachment
 	}
 }
 
-const widerScopeMessage = "it holds for all of %s, and not only for the section %s"
+const widerScopeMessage = "in headgate, this policy applies to all of %s, not only to the section %s"
 
 func coveredRules(policy *framework.Object, target framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
 	if r != target.Route {
@@ -300,7 +300,7 @@ func (c conversion) checkGrant(ref framework.Field, kind string) (namespace stri
 	namespace = cmp.Or(ref.Key("namespace").Text(), from.Namespace)
 	ok = c.Granted(from, kind, namespace, name)
 	if !ok {
-		ref.FailClosed("no ReferenceGrant in the input lets a %s of namespace %s name %s %s/%s; add it",
+		ref.FailClosed("no ReferenceGrant in the input allows a %s in namespace %s to refer to %s %s/%s; add one",
 			from.Kind, from.Namespace, kind, namespace, name)
 	}
 	return namespace, ok

@@ -56,7 +56,7 @@ func setFrontendValidation(clientValidation framework.Field, target framework.Ta
 	case lacksCA, alreadyHasValidation:
 		clientValidation.FailClosed("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
 	case coversTLSListener:
-		clientValidation.FailClosed("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
+		clientValidation.FailClosed("Gateway API supports client certificates only on HTTPS listeners; move the TLS listeners to another Gateway")
 	case coversWholeGateway:
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}
 	default:
@@ -66,7 +66,7 @@ func setFrontendValidation(clientValidation framework.Field, target framework.Ta
 			PerPort: []gatewayv1.TLSPortConfig{{Port: port, TLS: gatewayv1.TLSConfig{Validation: validation}}},
 		}
 		if slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return l.Port == port && string(l.Name) != target.Section }) {
-			clientValidation.Differs("all listeners of port %d ask for a certificate", port)
+			clientValidation.Differs("in headgate, all listeners on port %d request a client certificate", port)
 		}
 	}
 }
@@ -118,15 +118,15 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		c.installations[g].Exposure = framework.Private
 		// Report this on the Gateway, not on the EnvoyProxy, because other Gateways may override these settings.
 		g.Source.Get("spec.listeners").
-			FailClosed("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, and its copy is on the edge; " +
-				"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the " +
-				"input, and convert again")
+			FailClosed("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, but headgate would expose its copy at the edge; " +
+				"keep its routes on Envoy Gateway, or change envoyService in the input to a plain LoadBalancer with the clients' " +
+				"loadBalancerSourceRanges, and convert again")
 	}
 	// A JSON patch, which is a list of operations, is not analyzed, so assume that it restricts the clients.
 	patch := specs.get(envoyServicePath + "patch")
 	isJSONPatch := len(patch.Key("value").Items()) > 0
 	if patch.Get("value.spec.loadBalancerSourceRanges").Exists() || isJSONPatch {
-		patch.FailClosed("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
+		patch.FailClosed("this patch may restrict access; set loadBalancerSourceRanges in envoyService instead")
 	}
 	if f := specs.get(envoyServicePath + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
 		c.convertSourceRanges(f, g)
@@ -165,7 +165,7 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 	for _, name := range annotations.Keys() {
 		switch f := annotations.Key(name); {
 		case strings.HasSuffix(name, "source-ranges"):
-			f.FailClosed("it restricts access; write loadBalancerSourceRanges in envoyService")
+			f.FailClosed("this setting restricts access; set loadBalancerSourceRanges in envoyService instead")
 		case framework.AsksForAddress(name):
 			addresses += "," + f.Text()
 		case strings.HasPrefix(name, "external-dns"):
@@ -185,7 +185,8 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 // the policy checks the forwarded client IP.
 func (c conversion) convertSourceRanges(f framework.Field, g *framework.Gateway) {
 	if c.trustedProxyCIDRs != nil { // headgate.yaml will have trustedProxies
-		f.FailClosed("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
+		f.FailClosed("with trusted proxies, headgate would check the forwarded client IP instead of the connection's source address; " +
+			"restrict access in a firewall instead")
 		return
 	}
 	policy := c.PolicyIn(g.Namespace, f, f.Object().Name, framework.Map{"clients": framework.Map{"allow": f.Texts()}})

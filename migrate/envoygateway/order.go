@@ -65,7 +65,8 @@ func orderRules(r *framework.Route) {
 	for _, claim := range rule.Order(claimsOf(r), sameRule) {
 		if claim.StealsFrom != nil { // This match would still take requests from an earlier rule.
 			inputRule := claim.Target.From[0]
-			inputRule.FailClosed("it would take requests of an earlier rule; make the matches of the two rules disjoint")
+			inputRule.FailClosed(
+				"in headgate, this rule would get requests that an earlier rule gets today; change the two rules so that their matches do not overlap")
 		}
 		matchesByRule[claim.Target] = append(matchesByRule[claim.Target], claim.ToGatewayAPI())
 	}
@@ -79,7 +80,8 @@ func orderRules(r *framework.Route) {
 		// Gateway API allows a prefix replacement only in a rule with exactly one match, which must be a prefix.
 		hasSinglePrefixMatch := len(routeRule.Matches) == 1 && kind == gatewayv1.PathMatchPathPrefix
 		if replacesPrefix(routeRule) && !hasSinglePrefixMatch {
-			routeRule.From[0].FailClosed("it replaces a prefix, so no further match can keep it before the later rules; make their matches disjoint")
+			routeRule.From[0].FailClosed("this rule replaces a prefix, so no match can be added to keep it ahead of the later rules; " +
+				"change the rules so that their matches do not overlap")
 			routeRule.Filters = nil // with the prefix replacement left in, the API server would reject the whole route
 		}
 		return false
@@ -121,8 +123,8 @@ func routesOverlap(a, b *framework.Route) bool {
 // The input does not show which of the two routes Envoy tries first, so r may take over requests of otherRoute. Therefore r fails closed if
 // it lacks an access check of otherRoute.
 func reportOverlap(r, otherRoute *framework.Route) {
-	const message = "%s matches some of its requests, and with preserveRouteOrder their order decides instead of the longest match; " +
-		"put the rules of both into one route, and convert again"
+	const message = "%s matches some of the same requests, and with preserveRouteOrder, " +
+		"Envoy chooses by order instead of by the longest match; merge the rules of both into one route, and convert again"
 	lacksCheck := func(otherRule *framework.Rule) bool {
 		return slices.ContainsFunc(r.Rules, func(routeRule *framework.Rule) bool {
 			lacksExternalAuth := otherRule.HasFilter(gatewayv1.HTTPRouteFilterExternalAuth) &&

@@ -35,7 +35,8 @@ func (c conversion) applySecurityPolicies(attachments []attachment, r *framework
 		mayBeReplacedInEnvoy := !isEffective || shareSecurityBlock(a.spec, nearestSpec)
 		isNearest := i == 0
 		if !isNearest && mayBeReplacedInEnvoy {
-			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), nearestSpec.Object())
+			r.Source.Get("metadata.name").Differs(
+				"the access control of %s applies in addition to that of %s, instead of being replaced by it", a.spec.Object(), nearestSpec.Object())
 		}
 		for _, policySpec := range c.accessPolicies(a.spec, r) {
 			rule.Policies = append(rule.Policies, c.Policy(a.spec, a.spec.Object().Name, policySpec))
@@ -140,7 +141,7 @@ func (c conversion) apiKeyMethods(apiKeyAuth framework.Field) (methods []framewo
 	for _, from := range apiKeyAuth.Key("extractFrom").Items() {
 		headers = append(headers, from.Key("headers").Texts()...)
 		if from.Key("params").Exists() || from.Key("cookies").Exists() {
-			from.Differs("headgate takes an API key only from a header")
+			from.Differs("headgate reads API keys only from a header")
 		}
 	}
 	if slices.Contains(headers, "Authorization") {
@@ -153,12 +154,12 @@ func (c conversion) apiKeyMethods(apiKeyAuth framework.Field) (methods []framewo
 	var clients []string
 	for _, ref := range apiKeyAuth.Key("credentialRefs").Items() {
 		if namespace, _ := c.checkGrant(ref, "Secret"); namespace != apiKeyAuth.Object().Namespace {
-			ref.FailClosed("an EdgePolicy reads only the Secrets of its namespace; copy this one there")
+			ref.FailClosed("an EdgePolicy can read only Secrets in its own namespace; copy this Secret to that namespace")
 			continue
 		}
 		secretClients, _ := c.SecretKeys(apiKeyAuth.Object().Namespace, ref.Key("name").Text())
 		if slices.ContainsFunc(secretClients, func(client string) bool { return slices.Contains(clients, client) }) {
-			ref.FailClosed("an earlier Secret has one of its clients, and headgate would admit both keys; remove one")
+			ref.FailClosed("an earlier Secret has a key for the same client, and headgate would accept both keys; remove one of them")
 		}
 		clients = append(clients, secretClients...)
 		for _, header := range headers {
@@ -173,7 +174,8 @@ func (c conversion) apiKeyMethods(apiKeyAuth framework.Field) (methods []framewo
 
 func convertCORS(cors framework.Field, r *framework.Route, rule *framework.Rule) {
 	if r.Kind != "HTTPRoute" {
-		r.Source.Get("metadata.name").Differs("only an HTTPRoute has the filter CORS, so that of %s is left out", cors.Object())
+		r.Source.Get("metadata.name").Differs(
+			"only an HTTPRoute supports the CORS filter, so the CORS settings of %s are left out", cors.Object())
 		return
 	}
 	cors.Key("allowOrigins").Note("preflight requests get 204 instead of 200")
@@ -209,7 +211,8 @@ func (c conversion) newExternalAuthFilter(
 	}
 	if field := extAuth.Key("recomputeRoute"); field.Bool() {
 		field.FailClosed(
-			"headgate chooses the rule once, and a gRPC server may change any header and the query; remove it if no match depends on them")
+			"headgate does not route a request again after authorization, but a gRPC authorization server may change any header and the query; " +
+				"remove this field if no match depends on those")
 	}
 	config := &gatewayv1.GRPCAuthConfig{AllowedRequestHeaders: requestHeaders}
 	return &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "GRPC", GRPCAuthConfig: config}, extAuth.Key("grpc")
@@ -220,17 +223,17 @@ func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, 
 	if size := extAuth.Get("bodyToExtAuth.maxRequestBytes"); size.Int() > 0 {
 		filter.ForwardBody = &gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size.Int(), math.MaxUint16))}
 		if size.Int() > math.MaxUint16 {
-			size.Differs("a body of more than %d bytes gets 413", math.MaxUint16)
+			size.Differs("a request body of more than %d bytes is rejected with 413", math.MaxUint16)
 		}
 	}
 	if timeout := extAuth.Key("timeout"); timeout.Duration() > authTimeout {
-		timeout.Differs("headgate waits %s for the server", authTimeout)
+		timeout.Differs("headgate waits %s for the authorization server", authTimeout)
 	} else if timeout.Exists() {
 		timeout.Note("headgate waits %s for the authorization server", authTimeout)
 	}
 	acceptIfValue(extAuth.Key("includeRouteMetadata"), false)
 	if extAuth.Key("failOpen").Bool() {
-		extAuth.Key("failOpen").Differs("requests fail while the server does not answer")
+		extAuth.Key("failOpen").Differs("requests fail while the authorization server does not respond")
 	}
 	if status := extAuth.Key("statusOnError"); status.Exists() {
 		status.Note("this status is left out; while the authorization server does not respond, headgate rejects requests with its own status")
@@ -252,9 +255,9 @@ func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, 
 	}
 	switch {
 	case !resolved:
-		extAuth.FailClosed("its server is neither a Service nor a Backend with one endpoint")
+		extAuth.FailClosed("its authorization server is neither a Service nor a Backend with one endpoint")
 	case r.Kind == "GRPCRoute":
-		r.Source.Get("metadata.name").FailClosed("a GRPCRoute has no filter ExternalAuth for %s", extAuth.Object())
+		r.Source.Get("metadata.name").FailClosed("a GRPCRoute has no ExternalAuth filter, which %s needs", extAuth.Object())
 	default:
 		c.closeUngrantedReferences(r.Source.Namespace, namespace, filter.BackendRef.Name)
 		rule.Filters = append([]gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: filter}}, rule.Filters...)
@@ -281,7 +284,8 @@ func (c conversion) checkRecomputeRoute(auth framework.Field, r *framework.Route
 		}
 		for _, name := range append(matchedHeaders(other.Source), "Host") { // every route is also chosen by Host
 			if slices.ContainsFunc(headers, func(header string) bool { return strings.EqualFold(header, name) }) {
-				recomputeRoute.FailClosed("headgate chooses the rule once, and %s matches the header %s; give that route a host or path of its own",
+				recomputeRoute.FailClosed("headgate does not route a request again after authorization, but %s matches on the header %s, "+
+					"which the server may set; give that route its own host or path",
 					other.Source, name)
 			}
 		}
@@ -317,7 +321,8 @@ func (c conversion) closeUngrantedReferences(routeNamespace, serverNamespace str
 			}
 			for _, ref := range refs {
 				if ref.Key("name").Peek() == string(server) && ref.Key("namespace").Peek() == serverNamespace {
-					ref.FailClosed("no ReferenceGrant in the input lets it name Service %s/%s, and the new one is meant only for authentication",
+					ref.FailClosed(
+						"no ReferenceGrant in the input allows this reference to Service %s/%s, and the generated grant is meant only for authentication",
 						serverNamespace, server)
 				}
 			}

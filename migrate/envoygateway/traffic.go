@@ -36,7 +36,7 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 	// Envoy aborts all requests.
 	if f := specs.get("faultInjection.abort"); f.Exists() {
 		if percentage, isSet := f.Key("percentage").Peek().(float64); !isSet || percentage >= 100 {
-			f.FailClosed("it refuses all requests; write respond in an EdgePolicy")
+			f.FailClosed("this setting rejects all requests; use respond in an EdgePolicy instead")
 		}
 	}
 	c.addTrafficEdgePolicies(specs, r, rule)
@@ -123,7 +123,7 @@ func proxyBlock(specs policyStack) framework.Map {
 			proxy["maxBodySize"] = units.FormatSize(size.Value())
 			proxy["bufferRequests"] = true
 		} else {
-			f.Differs("it is not a size such as 4Mi, so bodies have no limit")
+			f.Differs("this is not a valid size, such as 4Mi, so request bodies have no limit")
 		}
 	}
 	if f := specs.get("timeout.http.streamIdleTimeout"); f.Text() != "" {
@@ -214,7 +214,7 @@ func convertLoadBalancer(f framework.Field, r *framework.Route, rule *framework.
 		hash.Note("headgate uses its own cookie to keep a client on the same pod")
 		rule.SessionPersistence = cmp.Or(rule.SessionPersistence, &gatewayv1.SessionPersistence{})
 	default:
-		f.Differs("the pods take turns; to keep a client on one pod, write sessionPersistence, or sessionAffinity in the Service")
+		f.Differs("headgate uses round robin instead; to keep a client on one pod, set sessionPersistence, or sessionAffinity in the Service")
 	}
 	if window := f.Get("slowStart.window"); window.Exists() {
 		annotate(window, "slow-start", window.Text())
@@ -256,16 +256,16 @@ func convertRateLimits(f framework.Field, scope string) (all []framework.Map) {
 		requests := rule.Get("limit.requests").Int()
 		per := strings.ToLower(rule.Get("limit.unit").Text())
 		if requests == 0 && rule.Get("limit.requests").Exists() {
-			rule.FailClosed("a limit of 0 refuses requests; write clients or allow in an EdgePolicy")
+			rule.FailClosed("a limit of 0 rejects requests; use clients or allow in an EdgePolicy instead")
 			continue
 		}
 		// headgate supports no yearly limit, and no selector other than one counter per client IP.
 		if requests < 1 || per == "year" || !supportsClientSelectors(selectors) {
-			rule.Differs("this limit is left out; headgate counts the requests of each address or consumer, for a month at most")
+			rule.Differs("this limit is left out; headgate counts requests only per client IP or consumer, over a period of at most a month")
 			continue
 		}
 		if len(selectors) == 0 {
-			rule.Key("limit").Differs("each address gets this many requests, and not all clients together")
+			rule.Key("limit").Differs("the limit applies to each client IP instead of to all clients together")
 		}
 		all = append(all, withoutEmpty(framework.Map{"requests": requests, "per": per, "scope": scope}))
 	}
@@ -301,7 +301,7 @@ func (c conversion) errorPages(f framework.Field) map[string]string {
 		extension := extensionByMediaType[media]
 		body := c.responseBody(response.Key("body"))
 		if extension == "" || body == "" {
-			item.Differs("only a body of text/html or application/json replaces an error")
+			item.Differs("an error page must have the type text/html or application/json")
 			continue
 		}
 		for _, code := range item.Get("match.statusCodes").Items() {
@@ -316,7 +316,7 @@ func (c conversion) errorPages(f framework.Field) map[string]string {
 			}
 			isErrorClass := strings.HasPrefix(status, "4") || strings.HasPrefix(status, "5")
 			if len(status) != 3 || !isErrorClass {
-				code.Differs("a page is for one status from 400 to 599, or for 400 to 499, or for 500 to 599")
+				code.Differs("an error page must apply to a single status from 400 to 599, or to the whole range 400 to 499 or 500 to 599")
 				continue
 			}
 			// headgate prefers 404.html to 4xx.html. So if an earlier override has produced 4xx.html, a later 404.html must be left out.

@@ -48,7 +48,7 @@ func (c *Conversion) checkRules(r *Route) {
 			}
 		}
 		if !r.IsHTTP() && slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).RestrictsAccess) {
-			reportAt.FailClosed("an EdgePolicy checks only requests, and this is a %s", r.Kind)
+			reportAt.FailClosed("an EdgePolicy can check only HTTP requests, but this is a %s", r.Kind)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 		first.values = slices.Compact(merged)
 		c.pendingSettings = append(c.pendingSettings, first) // The shorter list may have been written already, so write it again.
 	case !slices.Equal(first.values, values):
-		from.Differs("%s of headgate.yaml holds for all Gateways, and has the value of %s", key, first.from.origin())
+		from.Differs("%s in headgate.yaml applies to all Gateways, and already has a different value from %s", key, first.from.origin())
 	}
 }
 
@@ -46,7 +46,7 @@ func (c *Conversion) applySettings() {
 		})
 	}
 	for _, request := range c.pendingSettings {
-		request.from.Differs("headgate does not accept its value for %s; give --set %[1]s=VALUE", request.key)
+		request.from.Differs("this value is not valid for headgate's key %s; pass --set %[1]s=VALUE", request.key)
 	}
 	c.pendingSettings = nil
 }
@@ -71,7 +71,7 @@ func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, va
 	annotations := c.changeOf(namespace, name).Annotations
 	annotations[annotation] = cmp.Or(annotations[annotation], value)
 	if annotations[annotation] != value {
-		from.Differs("%s holds for all routes of Service %s/%s, and another one needs the value %q",
+		from.Differs("%s applies to all routes to Service %s/%s, and another route needs the value %q",
 			annotation, namespace, name, annotations[annotation])
 	}
 }
@@ -80,7 +80,8 @@ func (c *Conversion) RequestAppProtocol(from Field, namespace, name string, port
 	protocolsByPort := c.changeOf(namespace, name).AppProtocols
 	protocolsByPort[port] = cmp.Or(protocolsByPort[port], protocol)
 	if protocolsByPort[port] != protocol {
-		from.Differs("port %d of Service %s/%s has one appProtocol, and another route needs %s", port, namespace, name, protocolsByPort[port])
+		from.Differs(
+			"port %d of Service %s/%s can have only one appProtocol, and another route needs %s", port, namespace, name, protocolsByPort[port])
 	}
 }
 

@@ -175,8 +175,8 @@ func (c *Conversion) moveCheckToGateway(g *Gateway, check *Check, attachments ma
 func (c *Conversion) attachPolicyWithExemptions(g *Gateway, check *Check) (exempt []string, attached bool) {
 	exempt = g.hostsToExempt(check)
 	if why := g.whyCannotAttach(exempt); why != "" {
-		c.deferGatewayWarning(g, check.From, "it cannot be attached to Gateway %s/%s, because %s; "+
-			"each route that you add later must name the EdgePolicy %s itself", g.Namespace, g.Name, why, check.Policy.Name)
+		c.deferGatewayWarning(g, check.From, "this access control cannot be attached to Gateway %s/%s, because %s; "+
+			"each route that you add later must refer to the EdgePolicy %s itself", g.Namespace, g.Name, why, check.Policy.Name)
 		return nil, false
 	}
 	policy := check.Policy
@@ -185,8 +185,8 @@ func (c *Conversion) attachPolicyWithExemptions(g *Gateway, check *Check) (exemp
 		// Gateway a second one with the exceptions.
 		policy = c.PolicyIn(policy.Namespace, check.From, policy.Name+"-gateway", withExceptions(policy.Spec, exempt))
 		policy.exemptsHosts = true
-		c.deferGatewayWarning(g, check.From, "Gateway %s/%s applies it to all ports, but not to %s, where some rules do not have it; "+
-			"a route that you add later for one of these hosts must name the EdgePolicy %s itself",
+		c.deferGatewayWarning(g, check.From, "Gateway %s/%s applies this access control on all ports, but not to %s, "+
+			"where some rules are exempt; a route that you add later for one of these hosts must refer to the EdgePolicy %s itself",
 			g.Namespace, g.Name, strings.Join(exempt, ", "), check.Policy.Name)
 	}
 	g.addPolicy(policy)
@@ -197,7 +197,7 @@ func (g *Gateway) whyCannotAttach(exempt []string) string {
 	for _, r := range g.routes {
 		// A policy can only check HTTP requests. On the Gateway, it would make the TCP, UDP and TLS routes fail closed.
 		if !r.IsHTTP() && slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed }) {
-			return fmt.Sprintf("a check on a Gateway refuses all connections to its %s", r.Kind)
+			return fmt.Sprintf("a policy on the Gateway would reject all connections to its %s", r.Kind)
 		}
 	}
 	if slices.Contains(exempt, anyHost) {
@@ -284,16 +284,18 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	}
 	hosts := g.servedHosts()
 	if g.whyCannotAttach(hosts) != "" {
-		c.deferGatewayWarning(g, check.From, "it guards all routes, but a Gateway cannot have this check; "+
-			"copy it to each route that you add later to Gateway %s/%s", g.Namespace, g.Name)
+		c.deferGatewayWarning(g, check.From,
+			"this access control covers all routes, but cannot be attached to a Gateway; copy it to each route that you add later to Gateway %s/%s",
+			g.Namespace, g.Name)
 		return
 	}
 	refuseAll := Map{"clients": Map{"deny": []string{"0.0.0.0/0", "::/0"}}}
 	policy := c.PolicyIn(g.Namespace, check.From, g.Name+"-known-hosts", withExceptions(refuseAll, hosts))
 	g.addPolicy(policy)
 	c.deferGatewayWarning(g, check.From,
-		"it guards all routes, but a Gateway cannot have this check, so Gateway %s/%s returns 403 for new hosts; "+
-			"copy the check to each route that you add later, and add its host to except of the EdgePolicy %s", g.Namespace, g.Name, policy.Name)
+		"this access control covers all routes, but cannot be attached to a Gateway, so Gateway %s/%s returns 403 for new hosts; "+
+			"copy it to each route that you add later, and add the route's host to the field except of the EdgePolicy "+
+			"%s", g.Namespace, g.Name, policy.Name)
 }
 
 func (g *Gateway) addPolicy(policy *Policy) {

@@ -143,7 +143,7 @@ func (c *Conversion) copyRoute(o *Object) {
 			f.Note("this Gateway is not in the input, so the copy of the route does not refer to it")
 			continue
 		}
-		f.Differs("the input lacks this Gateway and what restricts access to it; the route gets new listeners on the ports 80 and 443")
+		f.Differs("this Gateway is not in the input, so its access control is unknown; the route gets new listeners on ports 80 and 443")
 		const noSecretNamespace, noSecretName = "", "" // The TLS Secret is unknown.
 		r.On = []Listener{HTTP(), HTTPS(noSecretNamespace, noSecretName)}
 	}
@@ -360,7 +360,7 @@ func (c *Conversion) closeForUnreadablePolicies() {
 		words := strings.FieldsFunc(c.in.UnparsablePolicies[origin], func(r rune) bool { return strings.ContainsRune(" \t\r\n\"',{}[]", r) })
 		for o, owner := range c.owners {
 			if owner == c && slices.Contains(words, o.Name) && slices.Contains(words, o.Kind) {
-				o.Get(wholeObjectPath).FailClosed("the policy in %s names it, and cannot be read", origin)
+				o.Get(wholeObjectPath).FailClosed("the policy in %s refers to this object, but cannot be read", origin)
 			}
 		}
 	}

@@ -172,7 +172,7 @@ func internalAnnotations(annotations Field) (all []Field) {
 func ReportInternal(annotations Field) []Field {
 	all := internalAnnotations(annotations)
 	for _, f := range all {
-		f.Differs("the load balancer may have been private; give the copy an address that is as private")
+		f.Differs("the old load balancer may be an internal one; if so, give the new Gateway a private address too")
 	}
 	return all
 }
@@ -186,8 +186,9 @@ func (c *Conversion) markIfInternal(proxy *Object, annotations Field) {
 
 func (c *Conversion) closePrivate(proxy *Object, evidence Field) {
 	c.exposureByProxy[proxy] = Private
-	c.CloseAll(evidence, "%s is reachable only inside the cluster or a tailnet, and headgate is on the edge; give it a plain Service with "+
-		"type: LoadBalancer and the clients' loadBalancerSourceRanges in the input, and convert again", c.product.Name)
+	c.CloseAll(evidence, "%s is reachable only inside the cluster or a tailnet, but headgate would expose its routes at the edge; "+
+		"in the input, give it a plain Service with type: LoadBalancer and the clients' loadBalancerSourceRanges, "+
+		"and convert again", c.product.Name)
 }
 
 // ReleasesIn returns the Helm releases that install into a namespace. It returns none for a live cluster, which has the rendered objects.
@@ -241,8 +242,9 @@ func (c *Conversion) closeForParameters(g *Gateway) {
 		at := g.Source.Get("spec.listeners")
 		switch {
 		case !slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind }):
-			at.FailClosed("%s %s/%s is not converted, and may keep the Gateway private; if the Gateway is public and has no checks there, "+
-				"remove parametersRef from the input, and convert again", kind, namespace, name)
+			at.FailClosed("%s %s/%s is not converted, and may keep the Gateway private; "+
+				"if the Gateway is public and that object has no access control, remove parametersRef from the input, "+
+				"and convert again", kind, namespace, name)
 		case c.Find(kind, namespace, name) == nil:
 			at.FailClosed("%s %s/%s is not in the input, and may keep the Gateway private; add it", kind, namespace, name)
 		}

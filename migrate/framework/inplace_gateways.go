@@ -100,12 +100,13 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 		}
 	}
 	if changed(g) {
-		return "headgate needs other listeners or TLS settings than it has"
+		return "headgate needs different listeners or TLS settings than the Gateway has"
 	}
 	// Gateway-wide checks do not matter if the Gateway rejects all requests.
 	exemptsSomeHosts := func(check gatewayCheck) bool { return !check.coversAllHosts }
 	if !g.Closed && slices.ContainsFunc(g.checks, exemptsSomeHosts) {
-		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
+		return "some hosts must be exempt from gateway-wide access control, and they would stay exempt even if their routes or policies change " +
+			"later"
 	}
 	// Each foreign policy that would make the Gateway fail closed needs a replacement among the Gateway's EdgePolicies. foreignSources lists
 	// the objects that those EdgePolicies replace.
@@ -132,7 +133,7 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 func (c *Conversion) whyRouteIsCopied(r *Route) string {
 	for _, rule := range r.Rules {
 		if !r.IsHTTP() && rule.closed {
-			return fmt.Sprintf("%s must fail closed, and cannot have a policy", r.Source)
+			return fmt.Sprintf("%s must fail closed, but no policy can be attached to it", r.Source)
 		}
 		// headgate.yaml can attach a rule's policies in three ways:
 		//   - to the rule by its name, if it has one;
@@ -141,12 +142,12 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 		// The route must be copied if none of them works. Using the rule's index would not be safe, because a chart upgrade may insert a rule,
 		// and so shift the protection to another rule.
 		if rule.Name == nil && !r.hasUniformPolicies() && !c.policiesOnlyReplaceFilters(r, rule) {
-			return fmt.Sprintf("the rules of %s have different policies, and no names by which to attach them", r.Source)
+			return fmt.Sprintf("the rules of %s need different policies, but have no names to attach them to", r.Source)
 		}
 		for _, b := range rule.BackendRefs {
 			key := serviceOf(r, &b.BackendObjectReference)
 			if service := c.Find("Service", key.Namespace, key.Name); service != nil && hasAccessControl(service) {
-				return fmt.Sprintf("Service %s has access control of %s", key, c.product.Name)
+				return fmt.Sprintf("Service %s has access control that is specific to %s", key, c.product.Name)
 			}
 		}
 	}

@@ -133,7 +133,7 @@ func (p *classPlan) whyAllAreCopied() string {
 	// Gateway fails closed (Closed), the class rejects all requests anyway.
 	isUnconverted := func(check gatewayCheck) bool { return check.Policy == nil || check.failedToConvert() }
 	if !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, isUnconverted) {
-		return "no policy can express one of its gateway-wide checks, so a new or renamed Ingress would lack it"
+		return "no policy can express a part of its gateway-wide access control, so a new or renamed Ingress would be unprotected"
 	}
 	// Without --class-address, the class would be served on the addresses that the edge hosts share. That is only safe if the input has no
 	// other gateway, because one of several may be private.
@@ -301,7 +301,7 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 		lacksCertificate := func(host string) bool { return !slices.Contains(p.secretsFor(host), l.Secret) }
 		switch {
 		case l.Gateway != p.gateway.label:
-			return "it needs another address than the rest of its class, for client certificates or for a separate load balancer"
+			return "it needs a different address than the rest of its class, for client certificates or for a separate load balancer"
 		case l.Port != standardPort:
 			return fmt.Sprintf("it is served on port %d, and an Ingress would be served on the ports 80 and 443", l.Port)
 		case hasOwnCertificate && slices.ContainsFunc(r.Hostnames, lacksCertificate):
@@ -346,7 +346,7 @@ func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 	serviceNeedsEdit := p.Services[key] != nil
 	serviceRestrictsAccess := service != nil && hasAccessControl(service)
 	if serviceNeedsEdit || serviceRestrictsAccess {
-		return fmt.Sprintf("Service %s needs another protocol or has settings for %s", key, p.product.Name)
+		return fmt.Sprintf("Service %s needs a different protocol, or has settings for %s", key, p.product.Name)
 	}
 	return ""
 }

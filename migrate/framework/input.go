@@ -165,7 +165,7 @@ func (in *Input) Add(o *Object) {
 
 // The migration converts o and ignores other, but cannot know which of them the cluster has.
 func (o *Object) reportDuplicate(other *Object, kind Kind) {
-	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
+	const message = "this object is also in %s, with different content; pass each object only once, in the version that the cluster has"
 	wholeObject := Field{object: o, path: "metadata.name"}
 	if o.Kind == "Service" && o.differsInProductAnnotation(other) {
 		wholeObject.FailClosed(message, other.Origin)

@@ -16,7 +16,7 @@ func NetworkPolicyKinds() []Kind {
 	for _, k := range netpol.PolicyKinds() {
 		kinds = append(kinds, Kind{
 			Group: k.Group, Kind: k.Kind, Resource: k.Resource, ClusterScoped: k.ClusterScoped, OnlyForNetworkPolicies: true,
-			IfUnreadable: "policies that lock the edge hosts out are not found",
+			IfUnreadable: "network policies that block the edge hosts cannot be detected",
 		})
 	}
 	return kinds

@@ -40,7 +40,7 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 			maxRequests = maxRate
 		}
 		if requests < 1 {
-			from.FailClosed("a limit of %d admits no request; write 1 or more", requests)
+			from.FailClosed("a limit of %d would reject all requests; set it to 1 or more", requests)
 		} else if requests > maxRequests {
 			from.Differs("a client may send at most %d requests per %s", maxRequests, limit["per"])
 		}

@@ -76,8 +76,9 @@ func (c *Conversion) notFoundRuleFor(r *Route, original *Rule, matches []gateway
 // PrefixDiffers returns the report's message for a prefix that matches only whole segments after the conversion. outcome says what happens
 // to the other paths, such as "get 404", and obstacle says why no regex covers them.
 func PrefixDiffers(prefix, outcome, obstacle string) string {
-	return fmt.Sprintf("paths such as %sx, which continue the last segment of the prefix, %s, because %s; if clients use one, "+
-		"give it a rule", prefix, outcome, obstacle)
+	return fmt.Sprintf(
+		"paths such as %sx, which extend the last segment of the prefix, %s, because %s; if clients use such a path, add a rule for it",
+		prefix, outcome, obstacle)
 }
 
 // WholeSegments is the reason why a rule that rewrites its prefix cannot get the additional regex.
@@ -130,7 +131,7 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 		literal := LiteralPrefix(otherRegex) // For the prefix /admin, both /adm.* and /administrator.* may overlap.
 		mayOverlap := strings.HasPrefix(prefix, literal) || extendsLastSegment(literal, prefix)
 		if mayOverlap && len(otherRegex) <= len(pattern) {
-			obstacle = "a pattern for them would go before " + otherRegex
+			obstacle = "a regular expression for them would take precedence over " + otherRegex
 		}
 	}
 	if slices.ContainsFunc(rule.Filters, replacesPrefix) {

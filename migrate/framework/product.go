@@ -112,7 +112,7 @@ func Kinds(products []Product) []Kind {
 	optional := []string{"Certificate", "HelmRelease", "OCIRepository", "Application", "EndpointSlice", "Namespace"}
 	for i, k := range all {
 		if slices.Contains(optional, k.Kind) {
-			all[i].IfUnreadable = "what depends on them is not checked"
+			all[i].IfUnreadable = "objects that depend on them are not checked"
 		}
 	}
 	return all

@@ -211,7 +211,7 @@ func (r *run) completeGatewayManifests() {
 	for _, m := range gatewayManifests {
 		why := m.WhyOwnAddress
 		if len(gatewayManifests) > 1 || r.needsSeparateAddress(m) {
-			why = "on one address, the routes of a private Gateway would become public"
+			why = "on a shared address, the routes of a private Gateway would become public"
 		}
 		if why != "" && !m.requestsAddress {
 			m.Annotations[PoolAnnotation] = Pool

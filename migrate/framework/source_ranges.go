@@ -155,8 +155,8 @@ func (c *Conversion) convertSourceRanges() {
 	networks := NetworksOf(first)
 	listsDiffer := slices.ContainsFunc(lists, func(f Field) bool { return !slices.Equal(NetworksOf(f), networks) })
 	if anyUnrestricted || listsDiffer || c.settings["trustedProxies"] != nil {
-		c.CloseAll(first, "it is not converted beside trusted proxies, or a load balancer with another list or none; "+
-			"convert one installation at a time, or restrict the address in a firewall and remove the list from the input")
+		c.CloseAll(first, "this allowlist cannot be converted together with trusted proxies, or with a load balancer that has a different list "+
+			"or none; convert one installation at a time, or enforce the list in a firewall and remove it from the input")
 		return
 	}
 	first.Note("this allowlist applies to all Gateways; clients outside it get 403")

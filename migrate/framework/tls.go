@@ -15,7 +15,7 @@ import (
 // origin is the input field that asks for the verification. If ca or the names are missing, the routes that depend on origin fail closed.
 func (c *Conversion) VerifyBackend(origin Field, service snapshot.Key, port int, ca snapshot.Key, names ...string) {
 	if ca.Name == "" || len(names) == 0 {
-		origin.FailClosed("an endpoint is verified by an authority and a name; write both")
+		origin.FailClosed("verifying an endpoint's certificate needs both a CA and a hostname; set both")
 		return
 	}
 	if ca.Namespace != service.Namespace { // A BackendTLSPolicy can reference only its own namespace, so copy the Secret.

@@ -97,7 +97,7 @@ func reportForeignAnnotation(o *Object, name string) {
 		return
 	}
 	if otherProduct.ListsAnnotation(otherProduct.Annotations, name) || otherProduct.ListsAnnotation(otherProduct.SnippetAnnotations, name) {
-		f.FailClosed("it is for %s, may restrict access, and is not converted", otherProduct.Name)
+		f.FailClosed("this annotation is meant for %s and may restrict access, but is not converted", otherProduct.Name)
 	} else {
 		f.Note("this annotation is for %s, and is left out", otherProduct.Name)
 	}

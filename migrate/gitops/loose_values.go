@@ -167,7 +167,7 @@ func (f *Files) addLooseRelease(p framework.Product, r looseRelease) {
 			level = report.Different
 		}
 		f.addFinding(level, strings.Join(names, ", "),
-			"nothing names these values, so they are taken for those of %s; leave out a file that is not in use", p.Name)
+			"no release refers to these Helm values, so they are assumed to belong to %s; if a file is not in use, remove it from the input", p.Name)
 	}
 	r.valuesFiles, r.values = names, r.productValues(r.values)
 	o := framework.NewObject(names[0], r.manifest(func(name string) []byte {

@@ -32,18 +32,12 @@ func (f *Files) ReportUnexamined() {
 	if f.WithCluster {
 		return
 	}
-	// Users keep the ID of the first finding, which is a digest of the number of HelmReleases with such a key, enabled or not.
-	// All other places therefore go into a second finding.
-	const releasesMessage = "the values of %d ask for routes, which only their charts can write; read the cluster to convert these, too"
-	counted := slices.DeleteFunc(f.input.Objects("HelmRelease"), func(o *framework.Object) bool { return !hasTopLevelRouteKey(o) })
 	var releases, others []string
 	for _, o := range f.releases {
 		name := o.String() + "  " + o.Origin
-		switch asks := asksForRoutes(o.Key("spec").Peek()); {
-		case asks && slices.Contains(counted, o):
+		switch {
+		case asksForRoutes(o.Key("spec").Peek()):
 			releases = append(releases, name)
-		case asks:
-			others = append(others, name)
 		case f.hasUnreadValues(o):
 			others = append(others, name+" (some values are not in the input)")
 		}
@@ -57,25 +51,28 @@ func (f *Files) ReportUnexamined() {
 			others = append(others, f.displayName(file))
 		}
 	}
-	f.addList(report.Different, "Helm releases", report.CauseID("Helm releases", fmt.Sprintf(releasesMessage, len(counted))),
-		releasesMessage, releases)
-	f.addList(report.Different, "Helm values", "",
-		"those of %d releases or files may ask for routes, which only their charts can write; read the cluster with --kubeconfig", others)
-	f.addList(report.Different, "custom resources", "",
-		"%d may ask for routes, which only their operators can write; read the cluster with --kubeconfig", f.findOperatorRoutes())
-	f.addList(report.Different, "other files", "",
-		"%d may define routes, but are hidden or need another tool; pass their manifests, or read the cluster with --kubeconfig",
+	f.addList(report.Different, "Helm releases",
+		"the values of %d of them enable routes, which exist only once their charts are rendered; "+
+			"read the cluster with --kubeconfig to convert these too", releases)
+	f.addList(report.Different, "Helm values",
+		"the values of %d releases or files may enable routes, which exist only once their charts are rendered; "+
+			"read the cluster with --kubeconfig", others)
+	f.addList(report.Different, "custom resources",
+		"%d of them may define routes that an operator creates in the cluster; read the cluster with --kubeconfig", f.findOperatorRoutes())
+	f.addList(report.Different, "other files",
+		"%d of them may define routes, but are hidden or must be rendered by another tool; "+
+			"pass their manifests, or read the cluster with --kubeconfig",
 		slices.DeleteFunc(slices.Clone(f.SkippedFiles), func(name string) bool { return f.content[resolvePath(f.WorkDir, name)] != nil }))
-	f.addList(report.Alike, "encrypted files", "",
+	f.addList(report.Alike, "encrypted files",
 		"SOPS has encrypted %d of the files, so their Secrets and ConfigMaps are treated as missing; "+
 			"read the cluster with --kubeconfig to check them", encrypted)
 }
 
-func (f *Files) addList(level report.Level, subject, causeID, format string, items []string) {
+func (f *Files) addList(level report.Level, subject, format string, items []string) {
 	slices.Sort(items)
 	if items = slices.Compact(items); len(items) > 0 {
 		f.record(report.Finding{
-			Level: level, Subject: subject, Message: fmt.Sprintf(format, len(items)), Cause: causeID, Unexamined: true, Items: items,
+			Level: level, Subject: subject, Message: fmt.Sprintf(format, len(items)), Unexamined: true, Items: items,
 		})
 	}
 }
@@ -92,12 +89,6 @@ func (f *Files) findOperatorRoutes() (objects []string) {
 		}
 	}
 	return objects
-}
-
-func hasTopLevelRouteKey(release *framework.Object) bool {
-	return slices.ContainsFunc(release.Get("spec.values").Keys(), func(key string) bool {
-		return slices.Contains([]string{"ingress", "route", "routes", "httproute", "ingressroute"}, strings.ToLower(key))
-	})
 }
 
 // Encrypted values do not count, because an encrypted Secret or ConfigMap must not change the exit code.
@@ -189,7 +180,8 @@ func enablesRoute(section any) bool {
 				return !isOff(section[key]) || enablesComponent(section)
 			}
 		}
-		return slices.ContainsFunc(slices.Sorted(maps.Keys(section)), routeSetting.MatchString) || enablesRoute(slices.Collect(maps.Values(section)))
+		return slices.ContainsFunc(slices.Sorted(maps.Keys(section)), routeSetting.MatchString) ||
+			enablesRoute(slices.Collect(maps.Values(section)))
 	}
 	return false
 }

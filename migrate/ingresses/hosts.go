@@ -100,7 +100,7 @@ func (t *translation) addPath(h *host, p path) {
 	// Within one namespace, the daemon closes the winner rather than serve the path without the other's access control.
 	closesWinner := p.ingress.Meta.Namespace == winner.Meta.Namespace && !t.haveSameAccess(p.ingress, winner)
 	if (sameAge || closesWinner) && whyRestricted(p.ingress, p.Path) != "" {
-		h.failClosedReason = "two Ingresses have the same path of its host, and one restricts it"
+		h.failClosedReason = "two Ingresses have the same host and path, and one of them restricts access"
 	}
 }
 

@@ -22,7 +22,7 @@ func (t *translation) applyRegexMode(h *host) {
 		return
 	}
 	if slices.ContainsFunc(written, func(p path) bool { return whyRestricted(p.ingress, p.Path) != "" }) {
-		h.failClosedReason = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
+		h.failClosedReason = "its host has both protected paths and regular expressions, which Gateway API matches in a different order"
 	}
 	oldest := slices.MinFunc(withRegexes, claim.CompareAge)
 	if len(h.paths) > 1 {

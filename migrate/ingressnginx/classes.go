@@ -182,7 +182,7 @@ func (g *groupMigration) askToIgnoreSnippets() {
 		}
 		patch := report.CompactJSON(jsonObject{"data": jsonObject{"allow-snippet-annotations": "false"}})
 		g.addFinding(Different, part.controller.String(),
-			"it runs no snippets of Ingresses, but headgate translates them unless the ConfigMap forbids it",
+			"this controller ignores the snippets of Ingresses, but headgate translates them unless the ConfigMap forbids it",
 			report.Kubectl(configMap.Namespace, "patch", "configmap", cmp.Or(configMap.Name, "CONFIGMAP"), "--type", "merge", "-p", patch))
 	}
 }
@@ -367,8 +367,8 @@ func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
 		"metadata": jsonObject{"namespace": key.Namespace, "name": key.Name}, "spec": spec,
 	})
 	m.addFinding(Different, m.exposure.subject(),
-		reason+"class "+m.class.Name+" answers 503 until you create this policy, which gives other HTTP "+
-			"clients 403; restrict TCP and UDP ports in the firewall of the edge hosts, and note that a policy turns TLS passthrough off",
+		reason+"class "+m.class.Name+" returns 503 until you create this policy, which rejects all other HTTP clients with 403; "+
+			"restrict TCP and UDP ports in the firewall of the edge hosts, and note that a policy turns TLS passthrough off",
 		"headgate crd | kubectl apply -f -", "echo '"+manifest+"' | kubectl apply -f -")
 
 	// Add the policy to the known objects, so that the Ingresses are evaluated as if the user had already created it.

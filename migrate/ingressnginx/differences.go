@@ -157,8 +157,8 @@ func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding)
 				newDifference("ingress-nginx redirects %s to %s; headgate %s", problem.Quote(withoutSlash), problem.Quote(path.Path), headgateBehavior))
 		case rewritesToItself && !hasTrailingSlash && !exact:
 			findings = append(findings,
-				newDifference("rewrite-target equals the path %s, so ingress-nginx cuts off what follows it, and headgate does not; "+
-					"without the annotation neither does", problem.Quote(path.Path)))
+				newDifference("rewrite-target equals the path %s, so ingress-nginx drops the rest of the request's path, but headgate keeps it; "+
+					"without the annotation, both keep it", problem.Quote(path.Path)))
 		}
 	}
 	return findings
@@ -174,8 +174,8 @@ func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding)
 		wildcardHasTLS := c.headgateHosts["*."+parentDomain].TLS
 		if lacksTLS && wildcardHasTLS {
 			findings = append(findings,
-				newDifference("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
-					"copy the Secret into this one, and add spec.tls", host, parentDomain))
+				newDifference("ingress-nginx serves %s with the certificate of *.%s and redirects it to HTTPS, "+
+					"but headgate does not share these across namespaces; copy the Secret into this namespace, and add spec.tls", host, parentDomain))
 		}
 		// In ingress-nginx, the server-snippet of one Ingress applies to the whole host, including the paths of other Ingresses.
 		hasOwnSnippet := slices.Contains(c.snippetIngressesByHost[host], ing.Key)
@@ -216,14 +216,14 @@ func (c *comparison) annotationDifferences(ing *snapshot.Ingress) (findings []Fi
 	hasCustomErrors := hasAnyAnnotation("custom-http-errors") || len(c.effective.IngressDefaults.CustomHTTPErrors) > 0
 	if hasAnyAnnotation("auth-signin") && hasCustomErrors {
 		findings = append(findings,
-			newDifference("beside custom-http-errors, ingress-nginx also redirects to auth-signin when the pod answers 401; "+
-				"headgate does so only for the authentication server"))
+			newDifference("with custom-http-errors, ingress-nginx also redirects to auth-signin when the pod returns 401; "+
+				"headgate redirects only when the authentication server does"))
 	}
 	// If ingress-nginx sees node IPs instead of client IPs today, the ranges may have been written for the nodes.
 	if c.hidesClientIPs() && hasAnyAnnotation("allowlist-source-range", "whitelist-source-range", "denylist-source-range") {
 		findings = append(findings,
-			newDifference("its source ranges usually meet the addresses of nodes today (externalTrafficPolicy: Cluster), "+
-				"and those of clients in headgate; check that they name the clients"))
+			newDifference("today its source ranges usually see node IPs (externalTrafficPolicy: Cluster), but in headgate they see client IPs; "+
+				"check that they list the clients' networks"))
 	}
 	return findings
 }
@@ -247,8 +247,8 @@ func (c *comparison) backendDifferences(ing *snapshot.Ingress) (findings []Findi
 		}
 		if name, missing := c.missingEndpointPort(service, backend.Port); missing {
 			findings = append(findings, Finding{Level: NotServed,
-				Message: fmt.Sprintf("no EndpointSlice of Service %s has a port named %q, as the Service has; headgate answers 503; "+
-					"give both ports the same name", key, name),
+				Message: fmt.Sprintf(
+					"no EndpointSlice of Service %s has the Service's port name %q, so headgate returns 503; give both ports the same name", key, name),
 				Lines: []string{report.Kubectl(key.Namespace, "edit", "endpointslice", c.slicesByService[key][0].Name)}})
 		}
 	}

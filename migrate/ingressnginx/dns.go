@@ -84,8 +84,8 @@ func (m *migration) reviewDNS() {
 		names[s.Ref] = append(names[s.Ref], s.hostnames...)
 	}
 	for _, service := range slices.SortedFunc(maps.Keys(names), Ref.compare) {
-		m.addFinding(Different, service.String(), "external-dns publishes "+strings.Join(sortedUnique(names[service]), ", ")+
-			" for it, and deletes the records when the Service or its address goes; the plan keeps them")
+		m.addFinding(Different, service.String(), "external-dns publishes "+strings.Join(sortedUnique(names[service]), ", ")+" for this "+
+			"Service, and deletes the records when the Service is deleted or loses its address; the plan preserves them")
 	}
 	// The findings do not list the Ingresses, so that a new Ingress does not invalidate an accepted ID.
 	for _, target := range m.dnsTargets() {

@@ -190,12 +190,13 @@ func (m *migration) setListeners() {
 		origin := "the ports at which clients reach --" + scheme + "-port"
 		switch {
 		case scheme == "http" && slices.Contains(ports, "443"):
-			m.addFinding(Different, m.exposure.subject(), "its port 443 leads to the http port of the controller, so TLS ends in a load balancer; "+
-				"keep that one and point it at port 80 of the edge hosts, or give the Ingresses certificates")
+			m.addFinding(Different, m.exposure.subject(), "its port 443 leads to the controller's HTTP port, so a load balancer terminates TLS; "+
+				"keep that load balancer and point it at port 80 of the edge hosts, or add certificates to the Ingresses")
 			return
 		case len(ports) == 0 && known:
 			m.addFinding(Different, m.controller.String(),
-				fmt.Sprintf("clients cannot reach its %s port, but headgate listens on port %s; close that in the firewall if it must stay so",
+				fmt.Sprintf("clients cannot reach its %s port today, but headgate listens on port %s; "+
+					"if that port must stay unreachable, close it in the firewall",
 					scheme, defaultPort))
 		case len(ports) > 0 && !slices.Equal(ports, []string{defaultPort}):
 			var addresses []string
@@ -244,7 +245,8 @@ func (m *migration) setSourceRanges() {
 	// If the controller trusts a proxy in front, such as a CDN, the ranges are the addresses of that proxy. headgate would compare the ranges
 	// with the client IPs that the proxy reports, and would block everybody.
 	if m.trustsProxy() {
-		m.addFinding(Different, m.exposure.subject(), messagePrefix+"these are proxies that name other clients, so headgate.yaml cannot say it: "+
+		m.addFinding(Different, m.exposure.subject(), messagePrefix+"these are trusted proxies, and headgate checks the client IPs that they "+
+			"forward, so headgate.yaml cannot express this limit; "+
 			"restrict the edge hosts to these networks in their firewall before you start headgate")
 		return
 	}
@@ -265,7 +267,7 @@ func (m *migration) setSourceRanges() {
 	wasSet := m.setKey("block.cidrs", origin, blockedCIDRs...)
 	if wasSet {
 		m.addFinding(Different, m.exposure.subject(),
-			messagePrefix+"block.cidrs gives all other HTTP clients 403 and overrides later changes of block-cidrs; "+
+			messagePrefix+"block.cidrs rejects all other HTTP clients with 403, and overrides later changes of block-cidrs; "+
 				"restrict TCP and UDP ports and TLS passthrough in the firewall of the edge hosts")
 	}
 }
@@ -312,7 +314,8 @@ func (m *migration) reviewExposure() {
 		m.addFinding(Different, ref.String(), "it "+m.input.describeMissing(ref)+", so its ports and source ranges are not carried over")
 	case e.isCloudLoadBalancer():
 		m.addFinding(Different, e.subject(),
-			"a provider's load balancer has its address, and no VIP can take that over; move by DNS, or point a load balancer at the edge hosts")
+			"its address belongs to a cloud provider's load balancer, so a VIP cannot take it over; "+
+				"move the clients by DNS, or point a load balancer at the edge hosts")
 	case hasOnlyNodePorts:
 		m.addFinding(Alike, e.subject(),
 			"the edge hosts listen on this Service's ports, not on its NodePorts; "+
@@ -320,20 +323,20 @@ func (m *migration) reviewExposure() {
 	}
 	for _, s := range e.otherServices {
 		m.addFinding(Different, "Service "+keyOf(s).String(),
-			"it also leads to the controller; its addresses, ports and source ranges are not carried over, so give its clients a VIP, too")
+			"this Service also leads to the controller, but its addresses, ports and source ranges are not carried over; give its clients a VIP too")
 	}
 	if m.hidesClientIPs() {
 		level := Alike
 		if len(m.effective.IngressDefaults.AllowlistSourceRange)+len(m.effective.IngressDefaults.DenylistSourceRange) > 0 {
 			level = Different
 		}
-		m.addFinding(level, e.subject(), "with externalTrafficPolicy: Cluster, ingress-nginx usually sees the addresses of nodes; "+
-			"headgate sees those of the clients, in source ranges, limits and X-Forwarded-For")
+		m.addFinding(level, e.subject(), "with externalTrafficPolicy: Cluster, ingress-nginx usually sees node IPs; "+
+			"headgate sees the real client IPs, which affects source ranges, rate limits and X-Forwarded-For")
 	}
 	if m.effective.Listeners.ProxyProtocol && !slices.Contains(m.file.Written, "listeners.proxyProtocol") {
 		m.askForKey("listeners.proxyProtocol", Different, "use-proxy-protocol",
-			"headgate expects the PROXY protocol, too, and refuses clients that connect directly; "+
-				"give --set listeners.proxyProtocol=true if the load balancer in front stays, and false if it goes")
+			"headgate also expects the PROXY protocol, and rejects clients that connect directly; "+
+				"pass --set listeners.proxyProtocol=true if you keep the load balancer in front, or false if you remove it")
 	}
 	m.reviewPorts("tcp-services-configmap", corev1.ProtocolTCP)
 	m.reviewPorts("udp-services-configmap", corev1.ProtocolUDP)
@@ -367,8 +370,8 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 		message := fmt.Sprintf("clients cannot reach %s port %s today, but headgate opens it; remove the entry unless everybody may connect",
 			protocol, port)
 		if len(clientPorts) > 0 {
-			message = fmt.Sprintf("clients reach %s port %s as port %s, but headgate listens on the key itself; add the same entry under %[3]s, "+
-				"and remove this one after the move", protocol, port, clientPorts[0])
+			message = fmt.Sprintf("clients reach %s port %s through port %s, but headgate listens on the port in the entry's key; "+
+				"add the same entry under the key %[3]s, and remove this one after the move", protocol, port, clientPorts[0])
 		}
 		editCommand := report.Kubectl(configMapKey.Namespace, "edit", "configmap", configMapKey.Name)
 		m.addFinding(Different, "ConfigMap "+configMapKey.String(), message, editCommand)

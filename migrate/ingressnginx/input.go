@@ -133,7 +133,8 @@ func (in *Input) recordAndCheckDuplicate(ref Ref, raw manifests.Raw) bool {
 		in.firstManifests[ref] = manifests.Raw{Origin: raw.Origin, JSON: raw.JSON}
 	} else if !bytes.Equal(first.JSON, raw.JSON) {
 		in.findings = append(in.findings, Finding{Level: Different, Subject: raw.Origin,
-			Message: fmt.Sprintf("%s is also in %s, with other content, and only that one is used; give each object once, as the cluster has it",
+			Message: fmt.Sprintf("%s is also in %s, with different content, and only that version is used; "+
+				"pass each object only once, in the version that the cluster has",
 				ref, first.Origin)})
 	}
 	return found

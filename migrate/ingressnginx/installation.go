@@ -50,7 +50,7 @@ func (m *migration) blockClientsIfPrivate() {
 				"to keep it private, %[2]s rejects all HTTP clients with 403; restrict access in the firewall of the edge hosts, including TCP, "+
 				"UDP and TLS passthrough, and then pass --set %[2]s=", installation.Scope.Classes[0], key))
 	case framework.Internal:
-		m.addFinding(Different, m.controller.String(), "its load balancer may be an internal one; give headgate an address that is as private")
+		m.addFinding(Different, m.controller.String(), "its load balancer may be an internal one; if so, give headgate a private address too")
 	case framework.Public:
 	}
 }
@@ -63,7 +63,7 @@ func (m *migration) blockClass() {
 	key := snapshot.Key{Namespace: m.file.Status.LeaseNamespace, Name: m.class.Name + "-private"}
 	m.class.Policies = append(m.class.Policies, config.DefaultPolicy{Use: key.String()})
 	m.addFinding(NotServed, m.controller.String(),
-		fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate is on the "+
-			"edge, so the class fails closed; create the EdgePolicy %s with the networks of its clients in clients.allow, and restrict TCP "+
-			"and UDP ports in the firewall of the edge hosts", m.class.Name, key))
+		fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, but headgate would expose it at the edge, "+
+			"so the class fails closed; create the EdgePolicy %s with the networks of its clients in clients.allow, "+
+			"and restrict TCP and UDP ports in the firewall of the edge hosts", m.class.Name, key))
 }

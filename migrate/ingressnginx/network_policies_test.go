@@ -35,11 +35,11 @@ spec: {selector: {app: web}, ports: [{name: tcp, port: 80}, {name: udp, port: 80
 )
 
 // headgate runs on edge hosts outside the cluster, so a network policy may block its connections to the backend pods. The migration
-// report must warn about such policies, and name each policy that it cannot evaluate ("not judged").
+// report must warn about such policies, and name each policy that it cannot evaluate.
 func TestNetworkPoliciesAreReported(t *testing.T) {
-	const blocked = "the pods of Service shop/web admit no edge host"
+	const blocked = "the pods of Service shop/web reject connections from the edge hosts"
 	for _, c := range []struct{ name, extraFlag, objects, wantInReport string }{
-		{name: "the second of two policies", objects: webIngress + webService + twoCiliumPolicies, wantInReport: "shop/second: not judged"},
+		{name: "the second of two policies", objects: webIngress + webService + twoCiliumPolicies, wantInReport: "shop/second: its effect"},
 		{name: "the files lack the Service", objects: webIngress + denyAll, wantInReport: blocked},
 		{
 			name: "TCP port", extraFlag: ", --tcp-services-configmap=edge/ports", objects: webPortConfigMap + webService + denyAll,

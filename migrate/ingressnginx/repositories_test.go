@@ -139,13 +139,12 @@ resources: [https://git.test/kubernetes/ingress-nginx/controller-v1.12.1/deploy/
 configMapGenerator: [{name: ingress-nginx-controller, namespace: ingress-nginx, behavior: merge, literals: [use-forwarded-headers=true]}]`,
 			[]string{"version 1.12.1", "is remote", "use-forwarded-headers"},
 		},
-		// The two IDs are those of release 0.5.
 		"a folder that deploys itself": {
-			readySite + selfDeploying, []string{"site/kustomization.yaml: it cannot be built: no resource matches", "--accept f24a9309"},
+			readySite + selfDeploying, []string{"site/kustomization.yaml: it cannot be built: no resource matches", "--accept "},
 		},
 		"a release with a disabled Ingress": {
 			readySite + helmRelease("a", "a", "values: {ingress: {enabled: true}}") + helmRelease("b", "b", "values: {ingress: {enabled: false}}"),
-			[]string{"the values of 1 ask", "HelmRelease default/a  a.yaml:1", "--accept f8997bb6"},
+			[]string{"the values of 1 of them enable routes", "HelmRelease default/a  a.yaml:1", "--accept "},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -210,9 +210,9 @@ func (m *migration) alsoAffectsIngressNginx(p problem.Problem) bool {
 }
 
 func (m *migration) missingObjectFinding(ref Ref) Finding {
-	consequence := "; ingress-nginx lacks it, too"
+	consequence := "; it is missing for ingress-nginx too"
 	if !m.input.fromCluster || m.input.unreadableKinds[ref.Kind] {
-		consequence = ", so what depends on it is not checked"
+		consequence = ", so the objects that depend on it are not checked"
 	}
 	return Finding{Level: Alike, Message: ref.String() + " " + m.input.describeMissing(ref) + consequence}
 }
@@ -293,7 +293,7 @@ func (m *migration) reviewConfigMapProblem(configMap Ref, p problem.Problem) {
 
 func (m *migration) reportMissingConfigMap(ref Ref) {
 	if m.input.fromCluster && !m.input.unreadableKinds[ref.Kind] {
-		m.addFinding(Different, ref.String(), "it does not exist, which headgate reports as a problem; create it empty",
+		m.addFinding(Different, ref.String(), "it does not exist, which headgate reports as a problem; create it without any data",
 			report.Kubectl(ref.Namespace, "create", "configmap", ref.Name))
 		return
 	}
@@ -313,14 +313,16 @@ func (m *migration) reviewDefaultBackend(relevantIngresses []*snapshot.Ingress) 
 	isInWatchedNamespace := len(m.file.Namespaces) == 0 || slices.Contains(m.file.Namespaces, key.Namespace)
 	switch {
 	case !isInWatchedNamespace:
-		m.addFinding(Different, flag, "its namespace is not watched, so headgate sends its own error pages; move the Service into a watched one")
+		m.addFinding(Different, flag,
+			"its namespace is not watched, so headgate sends its own error pages; move the Service into a watched namespace")
 	case !slices.ContainsFunc(relevantIngresses, isCatchAll):
 		port := "80"
 		if s := m.input.services[key]; s != nil && len(s.Spec.Ports) > 0 {
 			port = itoa(s.Spec.Ports[0].Port)
 		}
 		m.addFinding(Different, flag,
-			"it serves the error pages, but requests that match no rule get headgate's own 404; this Ingress sends it those for unknown hosts",
+			"this Service serves the error pages, but requests that match no rule get headgate's own 404; "+
+				"to send it the requests for unknown hosts, apply this Ingress",
 			report.Kubectl(key.Namespace, "create", "ingress", "default-backend", "--class", m.className(), "--default-backend", key.Name+":"+port))
 	}
 }

@@ -49,13 +49,15 @@ func (c *converter) consumersOf(class string) []*consumer {
 		isNameTaken := slices.ContainsFunc(all, func(other *consumer) bool { return other.name == user.name })
 		if !validEntryName.MatchString(user.name) || isNameTaken {
 			user.name = object.Namespace + "_" + object.Name
-			object.Key("username").Differs("it is missing, repeated or no valid key of a Secret, so the consumer is called %s", user.name)
+			object.Key("username").Differs(
+				"this username is missing, is not unique, or is not a valid key of a Secret, so the consumer is named %s", user.name)
 		}
 		for _, field := range object.Key("credentials").Items() {
 			// If a credential cannot be read, it might be an acl entry that puts the consumer into a denied group. So drop all of the consumer's
 			// credentials, which keeps it from logging in.
 			if !c.readCredential(user, field) {
-				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
+				field.Differs(
+					"this Secret is not in the input, or lacks its type or a usable value, so the consumer is left out; add it, or read the cluster")
 				object.Key("credentials").MarkConverted() // The report need not list the remaining credentials.
 				user.apiKeys = nil
 				user.htpasswdLines = nil
@@ -129,7 +131,7 @@ func (r *rule) convertACL(config framework.Field) {
 		hide.Differs("pods do not get X-Consumer-Groups")
 	}
 	if r.authPluginCount() == 0 {
-		r.failClosed(r.reportField, "its acl needs consumers, and only key-auth, basic-auth and jwt are converted")
+		r.failClosed(r.reportField, "its acl plugin needs an authenticated consumer, and only key-auth, basic-auth and jwt are converted")
 	}
 }
 
@@ -146,7 +148,8 @@ func (r *rule) authPluginCount() int {
 // consumersWith also converts the plugins that are attached to the consumers.
 func (r *rule) consumersWith(hasCredential func(*consumer) bool) (all []*consumer) {
 	if r.class == "" { // it is unknown which Kong installation serves the route
-		r.failClosed(r.reportField, "each of the classes %s has its own consumers, and it names none; convert one installation at a time",
+		r.failClosed(r.reportField,
+			"each of the classes %s has its own consumers, and this route has no class; convert one installation at a time",
 			strings.Join(r.classes, ", "))
 		return nil
 	}
@@ -171,7 +174,7 @@ func (r *rule) reportPreflightDifference(config framework.Field) {
 	field := config.Key("run_on_preflight")
 	kongSkipsPreflights := field.Exists() && !field.Bool()
 	if kongSkipsPreflights && r.plugins["cors"] == nil {
-		field.Differs("requests with the method OPTIONS need credentials, too; write except in the EdgePolicy")
+		field.Differs("headgate also requires credentials for OPTIONS requests; to exempt them, set except in the EdgePolicy")
 	}
 }
 
@@ -211,7 +214,7 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 	for _, header := range headers {
 		methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": secret, "from": header}})
 		if strings.EqualFold(header, "Authorization") {
-			config.Key("key_names").Differs("in Authorization, the key must follow the word Bearer")
+			config.Key("key_names").Differs("in the Authorization header, clients must send the key as 'Bearer KEY'")
 		}
 	}
 	r.spec["authenticate"] = methods
@@ -262,7 +265,8 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 
 func (r *rule) dropUsernameHeader(config framework.Field) {
 	config.Object().Key("plugin").Differs(
-		"some credentials have other names than their consumers; pods get no %s, and a consumer's own limit misses them", usernameHeader)
+		"some credentials are named differently from their consumers, so pods get no %s header, "+
+			"and a consumer's own rate limit does not apply to those credentials", usernameHeader)
 	framework.SetHeader(r.RequestHeaders(), usernameHeader, "")
 }
 
@@ -279,12 +283,13 @@ func (r *rule) prepareAuthentication(allowedCount int) bool {
 		return false
 	}
 	if r.authPluginCount() > 1 {
-		r.failClosed(r.reportField, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
+		r.failClosed(r.reportField, "it combines several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate instead")
 		return false
 	}
 	if allowedCount == 0 {
 		r.failClosed(r.reportField,
-			"the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster", r.class)
+			"the input has no KongConsumer of the class %s that this route admits; add the consumers with their Secrets, or read the cluster",
+			r.class)
 		return false
 	}
 	r.removeIdentityHeaders()
@@ -326,12 +331,12 @@ func (r *rule) applyConsumerPlugins(user *consumer) {
 			r.addLimits(plugin.Key("config"), framework.Map{"claims": framework.Map{r.consumerClaim(): []string{user.name}}})
 			reportUnreadConfig(plugin)
 			if r.plugins[rateLimiting] != nil {
-				field.Differs("the limit of a route applies beside this one, and is not replaced")
+				field.Differs("a route's rate limit applies in addition to this one, instead of being replaced by it")
 			}
 		case isHarmless(plugin.Key("plugin").Text()):
-			field.Differs("%s is not converted for one consumer", plugin)
+			field.Differs("%s is not converted, because it applies to a single consumer", plugin)
 		default:
-			r.failClosed(r.reportField, "%s of %s may restrict access, and is not converted for one consumer", plugin, user)
+			r.failClosed(r.reportField, "%s of %s may restrict access, but is not converted, because it applies to a single consumer", plugin, user)
 		}
 	}
 }
@@ -349,7 +354,8 @@ func (r *rule) convertIPRestriction(config framework.Field) {
 		}
 	}
 	if r.lacksClientIP {
-		config.FailClosed("headgate would judge the address of the proxy in front of it; write that proxy's networks into trusted_ips")
+		config.FailClosed(
+			"headgate would check the address of the proxy in front of it instead of the client IP; list that proxy's networks in trusted_ips")
 	}
 	if len(clients) == 0 {
 		config.FailClosed("it has neither allow nor deny; write one")

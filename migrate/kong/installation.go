@@ -123,7 +123,8 @@ func (c *converter) readProxies() {
 		}
 		c.readSourceRanges(values.Key("proxy"))
 		if field := values.Key("extraObjects"); strings.Contains(report.CompactJSON(field.Peek()), kindClusterPlugin) {
-			c.CloseAll(field, "the chart makes a %s, which may restrict all routes; move it into the input, or read the cluster", kindClusterPlugin)
+			c.CloseAll(field,
+				"the chart creates a %s, which may restrict access to all routes; add that object to the input, or read the cluster", kindClusterPlugin)
 		}
 	}
 }
@@ -161,7 +162,8 @@ func (c *converter) convertTrustedIPs(settings map[string]framework.Field) {
 	header := cmp.Or(peekText(settings["real_ip_header"]), "X-Real-IP")
 	trustsEverybody := slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") })
 	if len(networks) == 0 || header == "proxy_protocol" || trustsEverybody {
-		trusted.Differs("headgate sees the address of a proxy in front of it, until trustedProxies of headgate.yaml names its networks")
+		trusted.Differs(
+			"headgate treats a proxy in front of it as the client, unless you list the proxy's networks in trustedProxies of headgate.yaml")
 		// Without the real client IP, Kong's plugin ip-restriction cannot be converted.
 		c.lacksClientIP = true
 		return
@@ -180,7 +182,7 @@ func (c *converter) readSourceRanges(service framework.Field) {
 		//   - An earlier list of ranges has been converted already. All routes share one such policy, so there is no room for a second.
 		if c.trustsProxy || len(c.sourceRangePolicies) > 0 {
 			c.CloseAll(ranges,
-				"it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")
+				"this allowlist cannot be converted together with trusted_ips or a second list; enforce it in a firewall, and remove it from the input")
 			return
 		}
 		c.sourceRangePolicies = []*framework.Policy{

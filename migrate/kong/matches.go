@@ -105,8 +105,8 @@ func regexOfIngressPath(pathField framework.Field) (pattern string, isRegex bool
 	if !hasMetacharacters {
 		return "", false
 	}
-	pathField.FailClosed("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; " +
-		"write /~ before a regular expression")
+	pathField.FailClosed("Kong reads this path as a regular expression before version 3 and with enableLegacyRegexDetection, " +
+		"but as a plain prefix otherwise; if it is a regular expression, begin it with /~")
 	// The rule fails closed either way. If the path is a valid regex, return it as one, so that the rule rejects all requests that it might
 	// have matched in Kong.
 	_, err := regexp.Compile(path)
@@ -124,7 +124,8 @@ func failClosedForDroppedRegexes(r *framework.Route, marker string) {
 			isRegex := strings.HasPrefix(peekText(pathField.Key("path")), marker)
 			comesFromPath := func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }
 			if isForThisHost && isRegex && !slices.ContainsFunc(r.Rules, comesFromPath) {
-				pathField.FailClosed("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
+				pathField.FailClosed(
+					"a regular expression is not converted if one of its path segments is empty or consists only of dots; write .{1} instead of a dot")
 				// The match "/" is a placeholder. convertIngressMatches replaces it with the regex from pathField.
 				r.Rules = append(r.Rules, &framework.Rule{
 					From: []framework.Field{pathField}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}},

@@ -17,8 +17,8 @@ const (
 	acl          = "acl"
 	rateLimiting = "rate-limiting"
 
-	missingPluginMessage = "a plugin that it names may restrict access, and the input lacks it, " +
-		"or its ReferenceGrant if it is in another namespace; add them"
+	missingPluginMessage = "it refers to a plugin that may restrict access, but the input lacks that plugin, " +
+		"or the ReferenceGrant for a plugin in another namespace; add them"
 )
 
 // isHarmless reports whether a type of plugin cannot restrict access, so that a route is safe to serve without it.
@@ -133,11 +133,11 @@ func (r *rule) overridePlugins(reportAt framework.Field, plugins []*framework.Ob
 		switch {
 		case r.isConsumerScoped(plugin):
 			if !isHarmless(pluginType) { // A harmless one is just left out.
-				r.failClosed(reportAt, "%s holds only for the consumers that name it, which is not converted", plugin)
+				r.failClosed(reportAt, "%s applies only to the consumers that refer to it, which cannot be converted", plugin)
 			}
 		case r.kongMaySkipClusterPlugin(plugin, pluginType):
 			r.failClosed(reportAt,
-				"Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", plugin)
+				"Kong may ignore %s, because it lacks the route's class; set that class in its annotation kubernetes.io/ingress.class", plugin)
 		case chosenByType[pluginType] != nil && chosenByType[pluginType] != plugin:
 			r.failClosed(reportAt, "%s and %s are of the same type; remove one", chosenByType[pluginType], plugin)
 		default:
@@ -201,7 +201,7 @@ func reportUnreadConfig(plugin *framework.Object) {
 	if field := plugin.Key("protocols"); field.Exists() {
 		protocols := field.Texts()
 		if !slices.Contains(protocols, "http") || !slices.Contains(protocols, "https") {
-			field.FailClosed("a policy holds for both http and https; list both, or remove the field")
+			field.FailClosed("an EdgePolicy always applies to both HTTP and HTTPS; list both protocols, or remove the field")
 		}
 	}
 	for _, field := range plugin.Key("config").Unread() {

@@ -53,8 +53,8 @@ func keepPrecedence(rules []*rule) {
 	for _, protected := range all {
 		for _, rival := range all {
 			if rivalBypassesChecks(protected, rival, all) {
-				rival.reportField.FailClosed("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
-					"make the matches distinct, or give both the same plugins", protected.route.Source)
+				rival.reportField.FailClosed("Kong sends some of this rule's requests to %s, which restricts access, but Gateway API would not; "+
+					"change the matches so that they do not overlap, or give both the same plugins", protected.route.Source)
 			}
 		}
 	}
@@ -97,7 +97,7 @@ func (s selector) blockBarePath(all []selector) {
 	}
 	match := s.rule.Matches[0]
 	match.Path = framework.Exact(s.literalPrefix).Path
-	s.reportField.Differs("%s, without the last slash, gets 404; Kong gives it to a rule that restricts access", s.literalPrefix)
+	s.reportField.Differs("%s without the trailing slash gets 404, because Kong sends it to a rule that restricts access", s.literalPrefix)
 	s.route.Rules = append(s.route.Rules, &framework.Rule{
 		HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{match}}, From: s.From,
 		Policies: []*framework.Policy{s.Policy(s.reportField, "not-found", framework.Map{"respond": framework.Map{"status": 404}})},

@@ -86,7 +86,8 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 	gateways := r.Gateways
 	isListenerSet := func(ref gatewayv1.ParentReference) bool { return ref.Kind != nil && *ref.Kind != "Gateway" }
 	if r.Kind == "GRPCRoute" || slices.ContainsFunc(parents, isListenerSet) {
-		field.FailClosed("it is not converted for gRPC and ListenerSets; name only HTTPS listeners, and remove the annotation")
+		field.FailClosed("this annotation is not converted for a GRPCRoute or a route on a ListenerSet; " +
+			"attach the route only to HTTPS listeners, and remove the annotation")
 		return
 	}
 	r.Parents, r.Gateways = nil, nil

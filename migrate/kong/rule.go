@@ -231,7 +231,8 @@ func (r *rule) applyProxySettings() {
 	preserve := r.annotation("preserve-host")
 	if preserve.Exists() && !preserve.Bool() {
 		if host == "" {
-			preserve.Differs("the pod gets the client's Host, and not its own address; write a hostname in URLRewrite")
+			preserve.Differs(
+				"the pod gets the client's Host header instead of its own address; to change that, set a hostname in a URLRewrite filter")
 		} else if !r.HasFilter(gatewayv1.HTTPRouteFilterRequestRedirect) {
 			r.Rewrite().Hostname = new(gatewayv1.PreciseHostname(host))
 		}

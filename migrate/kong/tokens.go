@@ -55,10 +55,10 @@ func (r *rule) convertJWT(config framework.Field) {
 		config.Key("claims_to_verify").Note("headgate rejects expired tokens, although claims_to_verify does not list exp")
 	}
 	if claim := config.Key("key_claim_name"); cmp.Or(claim.Text(), "iss") != "iss" {
-		claim.FailClosed("headgate finds the key by the claim iss; write an EdgePolicy with jwt")
+		claim.FailClosed("headgate selects the key by the claim iss only; write an EdgePolicy with jwt instead")
 	}
 	if field := config.Key("maximum_expiration"); field.Int() > 0 {
-		field.FailClosed("headgate does not limit how long a token is valid; remove it if that is acceptable")
+		field.FailClosed("headgate cannot limit a token's lifetime; remove this setting if that is acceptable")
 	}
 	config.Key("realm").AcceptText()
 	if !r.prepareAuthentication(len(users)) {
@@ -70,7 +70,7 @@ func (r *rule) convertJWT(config framework.Field) {
 			// Otherwise the user must allow it with the flag --with-secrets, which r.Disclose checks.
 			if credential.issuer != user.name && !r.Disclose(credential.issuer) {
 				r.failClosed(r.reportField,
-					"its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
+					"its EdgePolicy must contain the key of each jwt credential as the issuer, and those keys come from Secrets; pass --with-secrets")
 				return
 			}
 			issuerDiffersFromName = issuerDiffersFromName || credential.issuer != user.name
@@ -89,7 +89,8 @@ func (r *rule) convertJWT(config framework.Field) {
 	}
 	if len(methods) == 0 || len(methods) > maxMethods {
 		r.failClosed(r.reportField,
-			"its credentials, headers and cookies make %d methods, and a policy has 1 to %d; issue the tokens from one provider",
+			"its credentials, headers and cookies would need %d authentication methods, but a policy supports 1 to %d; "+
+				"issue the tokens from one provider",
 			len(methods), maxMethods)
 		return
 	}
@@ -119,7 +120,7 @@ func tokenSources(config framework.Field) []string {
 		sources = []string{"Authorization"}
 	}
 	if slices.ContainsFunc(sources, func(name string) bool { return !strings.EqualFold(name, "Authorization") }) {
-		field.Differs("outside Authorization, the token must stand without the word Bearer")
+		field.Differs("in headers other than Authorization, clients must send the token without the prefix Bearer")
 	}
 	for _, name := range config.Key("cookie_names").Texts() {
 		sources = append(sources, "cookie:"+name)

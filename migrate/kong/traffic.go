@@ -35,7 +35,8 @@ func (r *rule) reportSharedCounter(plugin *framework.Object) {
 	if firstRoute := r.firstRouteByCounter[counter]; firstRoute == nil {
 		r.firstRouteByCounter[counter] = r.route.Source
 	} else if firstRoute != r.route.Source {
-		plugin.Key("plugin").Differs("each Ingress or route counts for itself; to count them together, name one EdgePolicy with limits in all")
+		plugin.Key("plugin").Differs(
+			"each Ingress or route gets its own counter; to share one counter, attach the same EdgePolicy with limits to all of them")
 	}
 }
 
@@ -48,7 +49,7 @@ func (r *rule) addLimits(config framework.Field, sharedFields framework.Map) {
 		}
 	case "ip": // headgate's default
 	default:
-		by.Differs("the limit counts for each client address instead")
+		by.Differs("in headgate, the limit applies to each client IP instead")
 	}
 	if policy := config.Key("policy").Text(); policy == "redis" || policy == "cluster" {
 		sharedFields["scope"] = "group" // All machines that run headgate count together.
@@ -114,7 +115,7 @@ func (r *rule) convertProxyCache(config framework.Field) {
 		cache["keyHeaders"] = headers
 	}
 	config.Key("strategy").AcceptText() // Kong's choice of storage needs no equivalent.
-	config.Key("content_type").Differs("answers of all media types are stored, and their Cache-Control counts")
+	config.Key("content_type").Differs("headgate caches responses of all media types, and obeys their Cache-Control headers")
 	r.spec["cache"] = cache
 }
 
@@ -124,7 +125,7 @@ func (r *rule) convertSizeLimit(config framework.Field) {
 	unit := bytesPerUnit[config.Key("size_unit").Text()]
 	size := unit * int64(cmp.Or(config.Key("allowed_payload_size").Int(), defaultSize))
 	if size <= 0 {
-		config.FailClosed("it names no size; write a positive allowed_payload_size, in bytes, kilobytes or megabytes")
+		config.FailClosed("it sets no valid size; set a positive allowed_payload_size, in bytes, kilobytes or megabytes")
 		return
 	}
 	r.proxy["maxBodySize"] = units.FormatSize(size)
@@ -162,7 +163,7 @@ func (r *rule) convertRedirect(config framework.Field) {
 	keepPath := config.Key("keep_incoming_path").Bool()
 	parts := redirectURL.FindStringSubmatch(config.Key("location").Text())
 	if parts == nil {
-		config.Key("location").FailClosed("a redirect takes a scheme, a host, a port and a path; write a URL without a query")
+		config.Key("location").FailClosed("a redirect can set only a scheme, a host, a port and a path; use a URL without a query")
 		return
 	}
 	scheme, host, portText, path := parts[1], parts[2], parts[3], parts[4]
@@ -211,21 +212,22 @@ func convertHeaderChanges(config framework.Field, ensureFilter func() *gatewayv1
 			value = strings.TrimSpace(value)
 			switch {
 			case strings.Contains(value, "$(") || strings.Contains(value, "{vault:"):
-				field.FailClosed("the value of %s has a template or a reference to a vault; write a fixed one", name)
+				field.FailClosed("the value of %s contains a template or a reference to a vault; use a fixed value", name)
 			case isRequest && strings.EqualFold(name, "Host") && value != "":
 				setHost(value)
 			case verb == "append":
 				ensureFilter().Add = append(ensureFilter().Add, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
 			case verb == "replace" && !isListed("add", name) && isRequest:
 				// With "replace: X-Role:admin", Kong sets the header only for clients that send it. A filter would give it to every client.
-				field.FailClosed("a filter would also set %s for clients that do not send it; if that is right, list it under add, too", name)
+				field.FailClosed(
+					"Kong replaces %s only if the client sends it, but a filter would always set it; if that is acceptable, also list it under add", name)
 			default:
 				// The filter sets the header unconditionally. Kong does the same only if the plugin removes the header first, or lists it under both
 				// "add" and "replace". Warn in all other cases.
 				isRemoved := verb == "remove" || isListed("remove", name)
 				isAddedAndReplaced := isListed("add", name) && isListed("replace", name)
 				if !isRemoved && !isAddedAndReplaced {
-					field.Differs("%s is set whether or not it is there", name)
+					field.Differs("headgate always sets %s, whether or not the header is already present", name)
 				}
 				framework.SetHeader(ensureFilter(), name, value)
 			}

@@ -174,12 +174,14 @@ func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Fi
 	case no:
 		findings = append(findings, report.Finding{
 			Level: report.NotServed, Lines: p.allowEdgeHostsCommand(service, spec),
-			Message: fmt.Sprintf("the pods of Service %s admit no edge host because of NetworkPolicy %s; add one that does", service, names),
+			Message: fmt.Sprintf(
+				"the pods of Service %s reject connections from the edge hosts because of NetworkPolicy %s; add a policy that admits them",
+				service, names),
 		})
 	case unknown:
 		findings = append(findings, report.Finding{
 			Level: report.Different, Subject: "NetworkPolicy " + names + " in " + service.Namespace,
-			Message: "not judged, and may lock the edge hosts out; " + p.missingInputAdvice(),
+			Message: "its effect is unknown, and it may block the edge hosts; " + p.missingInputAdvice(),
 		})
 	case yes:
 	}
@@ -187,8 +189,7 @@ func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Fi
 		if slices.ContainsFunc(workloads, func(pods targetPods) bool { return policy.mayRestrict(service.Namespace, pods) }) {
 			findings = append(findings, report.Finding{
 				Level: report.Different, Subject: policy.name,
-				Message: "not judged, and may lock the edge hosts out; check that it admits their addresses " +
-					"(docs/operations/network.md)",
+				Message: "its effect is unknown, and it may block the edge hosts; check that it admits their addresses (docs/operations/network.md)",
 			})
 		}
 	}

@@ -32,7 +32,8 @@ func (l *location) addCondition(field framework.Field) {
 	isRegex := strings.HasPrefix(value, "~")
 	matchHeader := func(name, pattern string) {
 		if slices.ContainsFunc(match.Headers, func(h gatewayv1.HTTPHeaderMatch) bool { return strings.EqualFold(string(h.Name), name) }) {
-			l.failClosed(field, "a match has one condition for each header, and all cookies are in one; keep one of them")
+			l.failClosed(field,
+				"a match can have only one condition per header, and all cookies share one header; keep only one of these conditions")
 			return
 		}
 		match.Headers = append(match.Headers, gatewayv1.HTTPHeaderMatch{
@@ -54,7 +55,7 @@ func (l *location) addCondition(field framework.Field) {
 	case field.Get("variable").Text() == "$request_method" && !isRegex:
 		match.Method = new(gatewayv1.HTTPMethod(strings.ToUpper(value)))
 	default:
-		l.failClosed(field, "a match can compare headers, cookies, arguments and the method; write one of these")
+		l.failClosed(field, "only headers, cookies, query arguments and the method can be matched; use one of these")
 	}
 }
 
@@ -119,7 +120,8 @@ var redirectTarget = lazyregexp.New(`^` +
 func (l *location) addRedirect(field framework.Field, url string, status int) {
 	parts := redirectTarget.FindStringSubmatch(url)
 	if parts == nil {
-		field.FailClosed("a redirect can keep the scheme, the host or the whole path, and has no other variables; write such a URL")
+		field.FailClosed(
+			"a redirect can reuse the request's scheme, host or whole path, but supports no other variables; remove them from the URL")
 		return
 	}
 	scheme, host, portText, path, requestURIVariable := parts[1], parts[2], parts[3], parts[4], parts[5]
@@ -143,7 +145,7 @@ func (l *location) addFixedResponse(field framework.Field) {
 	// The controller writes the body into nginx.conf as a quoted string, so resolve the escape sequences as nginx would.
 	body := strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\"`, `"`, `\\`, `\`).Replace(field.Get("body").Text())
 	if strings.Contains(body, "${") {
-		field.Get("body").Differs("its variables are not filled in")
+		field.Get("body").Differs("headgate does not substitute the variables in this text")
 	}
 	response := framework.Map{"status": cmp.Or(field.Get("code").Int(), 200), "body": body}
 	if contentType := field.Get("type").Text(); contentType != "" {
@@ -159,7 +161,7 @@ func (l *location) findUpstream(name framework.Field) (gatewayv1.HTTPBackendRef,
 	for _, upstream := range l.source.Get("spec.upstreams").Items() {
 		if upstream.Get("name").Text() == name.Text() {
 			if subset := upstream.Get("subselector"); subset.Exists() {
-				subset.FailClosed("a backend is a whole Service; write a Service that selects these pods")
+				subset.FailClosed("headgate cannot route to a subset of a Service's pods; create a Service that selects only these pods")
 			}
 			namespace, service := parseReference(l.source.Namespace, upstream.Get("service").Text())
 			backend := l.Backend(namespace, service, upstream.Get("port").Int())
@@ -167,7 +169,7 @@ func (l *location) findUpstream(name framework.Field) (gatewayv1.HTTPBackendRef,
 			return backend, upstream
 		}
 	}
-	name.FailClosed("it names no upstream; add one, or correct the name")
+	name.FailClosed("no upstream has this name; add one, or correct the name")
 	return gatewayv1.HTTPBackendRef{}, framework.Field{}
 }
 
@@ -191,7 +193,7 @@ func (l *location) convertProxyAction(action framework.Field) {
 		}
 	}
 	if passed := proxy.Get("requestHeaders.pass"); passed.Exists() && !passed.Bool() {
-		passed.FailClosed("a route cannot remove all headers of a request; remove single ones with RequestHeaderModifier")
+		passed.FailClosed("a route cannot remove all request headers at once; remove them by name with a RequestHeaderModifier")
 	}
 	for _, header := range proxy.Get("requestHeaders.set").Items() {
 		l.setRequestHeader(header, header.Get("name").Text(), header.Get("value").Text())

@@ -48,7 +48,8 @@ func (c *converter) convertConfigMap(entries framework.Field) {
 			c.RequestSetting(field, "upstreams.loadBalance", balancingAlgorithm(field))
 		case strings.HasSuffix(key, "-snippets") || strings.HasSuffix(key, "-template"):
 			field.FailClosed(
-				"it may restrict access, and is not converted; write what it does as a policy or in headgate.yaml, and remove it from the input")
+				"this setting may restrict access, and is not converted; " +
+					"replace it with a policy or a key of headgate.yaml, and remove it from the input")
 		case isTuningOnly(key):
 			field.Note("this setting does not affect responses, and is left out")
 		default:

@@ -105,7 +105,7 @@ func (c *converter) joinMaster(route *framework.Route, host string) *framework.O
 	master := c.ownerOf(route.Source, host)
 	if master == nil || mergeableType(master) != "master" {
 		route.Source.Annotation(orgPrefix + "mergeable-ingress-type").
-			FailClosed("no master of its host is in the input, and that may restrict access; add it")
+			FailClosed("the master Ingress of its host is not in the input, and may restrict access; add it")
 		return route.Source
 	}
 	route.On = []framework.Listener{framework.HTTP()}
@@ -194,7 +194,8 @@ func (in ingress) redirectStatus(route *framework.Route) int {
 	if behindProxy.Bool() && !slices.ContainsFunc(route.On, framework.Listener.IsHTTPS) {
 		route.From = append(route.From, behindProxy)
 		behindProxy.Differs(
-			"it is for a load balancer that ends TLS, and the host is served over http; give it a certificate, and redirect with a filter")
+			"this setting is meant for a load balancer that terminates TLS, so headgate serves the host over plain HTTP without a redirect; " +
+				"give the host a certificate, and add a redirect filter")
 	}
 	sslRedirectIsOff := sslRedirect.Exists() && !sslRedirect.Bool()
 	if sslRedirectIsOff && !behindProxy.Bool() {

@@ -49,7 +49,8 @@ func (c *converter) findInstallations() {
 		_, known := c.configEntriesByClass[classOrDefault(object)]
 		if len(c.configEntriesByClass) > 1 && !known {
 			object.Get("metadata.name").
-				FailClosed("several controllers run, and nothing says whose ConfigMap applies to it; write the class of one into spec.ingressClassName")
+				FailClosed("there are several controllers, and it is unknown whose ConfigMap applies to this object; " +
+					"set spec.ingressClassName to the class of one of them")
 		}
 	}
 }
@@ -83,7 +84,8 @@ func (c *converter) helmConfigEntries(values framework.Field) framework.Field {
 	}
 	candidates := slices.DeleteFunc(c.Objects("ConfigMap"), func(object *framework.Object) bool { return object.Name != custom.Text() })
 	if len(candidates) != 1 {
-		c.CloseAll(custom, "the input has %d ConfigMaps of this name, and its snippets may restrict access; give the one of the controller",
+		c.CloseAll(custom, "the input has %d ConfigMaps with this name, and the controller's may restrict access with snippets; "+
+			"pass exactly the one that the controller uses",
 			len(candidates))
 		return framework.Field{}
 	}

@@ -119,8 +119,8 @@ func (l *location) rewritePath(field framework.Field, target string) {
 	}
 	prefix, replacement, ok := asPrefixReplacement(l.pattern, target)
 	if !ok {
-		field.FailClosed("a route can replace a prefix or the whole path, but cannot use groups or variables; write such a rewrite, " +
-			"or an Ingress with headgate.io/rewrites")
+		field.FailClosed("a route can rewrite a prefix or the whole path, but cannot use capture groups or variables; " +
+			"simplify the rewrite, or use an Ingress with headgate.io/rewrites")
 		return
 	}
 	// Gateway API can replace a prefix only after a prefix match, so turn the regular expression into one.
@@ -178,7 +178,8 @@ func (l *location) setRequestHeader(field framework.Field, name, value string) {
 	case managedByHeadgate || isDefaultValue || forwardsClientValue:
 		return
 	case strings.Contains(value, "$"):
-		field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
+		field.Differs(
+			"headgate does not support variables in header values, so the header %s is not set; if a client sends it, it is removed", name)
 		// The backend may trust this header because nginx always overwrote it, so a client must not be able to supply it.
 		if lowerName != "host" {
 			framework.SetHeader(l.RequestHeaders(), name, "")
@@ -192,7 +193,7 @@ func (l *location) setRequestHeader(field framework.Field, name, value string) {
 
 func (l *location) addResponseHeader(field framework.Field, name, value string) {
 	if strings.Contains(value, "$") {
-		field.Differs("a value cannot have variables, so the header %s is not set", name)
+		field.Differs("headgate does not support variables in header values, so the header %s is not set", name)
 	} else if value != "" {
 		framework.SetHeader(l.ResponseHeaders(), name, value)
 	}
@@ -222,7 +223,7 @@ func (l *location) applyProxySetting(field framework.Field, directive, value str
 	case strings.HasSuffix(directive, "_timeout") && isTime:
 		l.idleTimeout = min(max(l.idleTimeout, timeout, time.Second), maxIdleTimeout)
 	default:
-		field.Differs("the value of %s is neither a size nor a time as nginx writes it", directive)
+		field.Differs("the value of %s is not a valid size or time in nginx's syntax", directive)
 		return
 	}
 	l.proxySource = field
@@ -244,8 +245,8 @@ func (l *location) convertLoadBalancing(backend gatewayv1.HTTPBackendRef, get fu
 	if method := get("lb-method"); balancingAlgorithm(method) != "" {
 		l.annotateBackend(method, backend, "load-balance", balancingAlgorithm(method))
 	} else if method.Exists() {
-		method.Differs("a route cannot hash requests, so its pods take turns; to keep a client on one pod, write sessionPersistence, " +
-			"or sessionAffinity in the Service")
+		method.Differs("a route cannot balance by a hash of the request, so it uses round robin; " +
+			"to keep a client on one pod, set sessionPersistence, or sessionAffinity in the Service")
 	}
 	if fails := get("max-fails"); fails.Int() > 0 {
 		l.annotateBackend(fails, backend, "eject-failures", fails.Text())
@@ -275,7 +276,7 @@ func (l *location) convertRetries(settingWithSuffix func(suffix string) framewor
 		}
 	}
 	if limit, _ := parseTime(settingWithSuffix("-timeout").Text()); limit > 0 {
-		settingWithSuffix("-timeout").Differs("only the number of tries is limited")
+		settingWithSuffix("-timeout").Differs("headgate limits only the number of tries, not their total time")
 	}
 	const defaultTries = 3 // used if the input sets no number, which in nginx means no limit
 	if n := tries.Int(); codes != nil || n > 0 {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	noIssuerMessage = "headgate checks the issuer and the audience of every token, and they are not named here; " +
-		"write an EdgePolicy with authenticate"
+	noIssuerMessage = "headgate checks the issuer and the audience of every token, but this policy names neither; " +
+		"write an EdgePolicy with authenticate instead"
 	noWAFMessage = "App Protect has no equivalent; remove it from the input to serve the route without it"
 )
 
@@ -143,7 +143,7 @@ func (l *location) convertAPIKey(spec framework.Field) {
 	// Each entry of the Secret maps a client's ID to its API key.
 	clientIDs, _ := l.SecretKeys(spec.Object().Namespace, secret.Text())
 	if clientIDs == nil {
-		l.failClosed(spec, "Secret %s must be copied, and the input lacks it or its keys; add it, or read the cluster", secret.Text())
+		l.failClosed(spec, "Secret %s must be copied, but it is not in the input or lacks its keys; add it, or read the cluster", secret.Text())
 		return
 	}
 	var methods []framework.Map
@@ -170,7 +170,8 @@ func (l *location) convertExternalAuth(spec framework.Field) {
 		}
 	}
 	if spec.Get("sslEnabled").Bool() || ports == nil {
-		l.failClosed(spec, "the server speaks TLS, or its port is unknown; write authServicePorts, or an EdgePolicy with authenticate.external")
+		l.failClosed(spec,
+			"the authentication server uses TLS, or its port is unknown; set authServicePorts, or write an EdgePolicy with authenticate.external")
 		return
 	}
 	spec.Get("authServicePorts").MarkConverted()
@@ -202,7 +203,7 @@ func (l *location) convertIngressMTLS(spec framework.Field) {
 	mode := spec.Get("verifyClient").Text()
 	secret := snapshot.Key{Namespace: spec.Object().Namespace, Name: spec.Get("clientCertSecret").Text()}
 	if data, _ := l.SecretData(secret.Namespace, secret.Name); data["ca.crl"] != "" { // a revocation list in the Secret itself
-		spec.FailClosed("its Secret has a revocation list, and a Gateway checks none; serve the host from an Ingress with auth-tls-secret")
+		spec.FailClosed("its Secret has a revocation list, which a Gateway cannot check; serve the host from an Ingress with auth-tls-secret")
 	}
 	if depth := spec.Get("verifyDepth"); depth.Exists() {
 		depth.Note("verifyDepth is left out; headgate accepts certificate chains of any length")
@@ -221,7 +222,7 @@ func (l *location) convertIngressMTLS(spec framework.Field) {
 func (l *location) convertEgressMTLS(spec framework.Field) {
 	if certificate := spec.Get("tlsSecret"); certificate.Text() != "" {
 		certificate.Differs(
-			"pods get no client certificate; write it into spec.tls.backend of the Gateway, which then shows it to all its backends")
+			"headgate presents no client certificate to the pods; set one in spec.tls.backend of the Gateway, where it applies to all backends")
 	}
 	ca := spec.Get("trustedCertSecret")
 	sslName := spec.Get("sslName").Text()
@@ -276,16 +277,16 @@ func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 		limit.rate.Differs("it is not a rate; write one such as 10r/s or 600r/m")
 		return
 	case limit.condition.Exists():
-		limit.condition.Differs("a limit with a condition is left out; write limits with claims in an EdgePolicy")
+		limit.condition.Differs("a rate limit with a condition is left out; use limits with claims in an EdgePolicy instead")
 		return
 	}
 	if !clientIPKeyPattern.MatchString(key) {
-		limit.key.Differs("the limit counts for each client address instead")
+		limit.key.Differs("in headgate, the limit applies to each client IP instead")
 	}
 	number, unit := parts[1], parts[2]
 	requests, _ := strconv.Atoi(number) // The pattern allows at most nine digits, so this cannot fail.
 	if burst > requests {
-		limit.burst.Differs("a client may send %d requests at once, as many as in one period", requests)
+		limit.burst.Differs("a client may send a burst of %d requests, which is the whole quota of one period", requests)
 	}
 	if status != 0 && status != 429 {
 		limit.status.Differs("requests over the limit get 429")

@@ -36,7 +36,7 @@ func (c *converter) ownerOf(object *framework.Object, host string) *framework.Ob
 func reportIfRejected(object *framework.Object) bool {
 	rejected := object.Get("status.state").Peek() == "Invalid"
 	if rejected {
-		object.Get("spec").Differs("the controller has rejected it, so it is not converted; correct what its status says, or delete it")
+		object.Get("spec").Differs("the controller has rejected this object, so it is not converted; fix the error in its status, or delete it")
 	}
 	return rejected
 }

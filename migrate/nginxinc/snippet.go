@@ -36,8 +36,9 @@ func (l *location) convertSnippet(field framework.Field) {
 		default:
 			known := l.convertDirective(field, directive)
 			if !known {
-				l.failClosed(field, "the directive %s in line %d has no equivalent on a route, and may restrict access; "+
-					"write what it does as a filter or policy, and remove it", directive.Name, directive.Line)
+				l.failClosed(field,
+					"the directive %s in line %d has no equivalent on a route, and may restrict access; replace it with a filter or a policy",
+					directive.Name, directive.Line)
 			}
 		}
 	}

@@ -31,7 +31,8 @@ func (c *converter) convertVirtualServers() {
 	}
 	for _, child := range c.Objects(kindVirtualServerRoute) {
 		if !referenced[child] {
-			child.Get("spec").Differs("no VirtualServer in the input names it, so it is not converted; add that to the input, or delete it")
+			child.Get("spec").Differs(
+				"no VirtualServer in the input refers to this object, so it is not converted; add its VirtualServer to the input, or delete it")
 		}
 	}
 }
@@ -84,7 +85,7 @@ func (v *virtualServer) readListeners() {
 			v.redirectCode = status
 		}
 		if issuer := tls.Get("cert-manager"); issuer.Exists() {
-			issuer.Differs("the Certificate is deleted with the VirtualServer; write one of your own for the same Secret")
+			issuer.Differs("cert-manager's Certificate is deleted together with the VirtualServer; create your own Certificate for the same Secret")
 		}
 	}
 	// spec.listener.http and spec.listener.https name custom listeners. A protocol that is not named there is not served.
@@ -188,7 +189,8 @@ func (v *virtualServer) convertEntry(target *serverRoute, entry, delegatingEntry
 		// this match overtake the previous one.
 		rank := l.precedence()
 		if previousRank >= 0 && rank > previousRank {
-			entryOrMatch.Get("conditions").Differs("this match now goes before the one above it, for it has more conditions, or one on the method")
+			entryOrMatch.Get("conditions").Differs(
+				"in Gateway API, this match takes precedence over the previous one, because it has more conditions or matches on the method")
 		}
 		previousRank = rank
 		l.convertAction(entryOrMatch)
@@ -215,7 +217,8 @@ func (c *converter) listenerPort(name framework.Field) int {
 				listener.Get("ssl").AcceptBool()
 				if listener.Get("ipv4").Exists() || listener.Get("ipv6").Exists() {
 					name.FailClosed(
-						"the listener is bound to one address, and a Gateway serves all of its own; give the route a Gateway with that address")
+						"the listener is bound to one address, but a Gateway listens on all of its addresses; " +
+							"give the route a Gateway that has only that address")
 				}
 				return listener.Get("port").Int()
 			}

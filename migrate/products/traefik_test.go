@@ -42,7 +42,7 @@ func TestTraefikStrategyOtherThanRoundRobinIsReported(t *testing.T) {
 		route := `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: app},
   spec: {routes: [{match: 'Host("a.test")', services: [{name: web, port: 80, strategy: "` + strategy + `"}]}]}}`
 		verdict := convertToText(t, deployment+"\n---\n"+route)["IngressRoute shop/app"]
-		if reported := strings.Contains(verdict, "endpoints take turns"); reported != wantReported {
+		if reported := strings.Contains(verdict, "uses round robin instead"); reported != wantReported {
 			t.Errorf("strategy %q: reported is %t, want %t; the route %s", strategy, reported, wantReported, verdict)
 		}
 	}

@@ -124,7 +124,8 @@ func (a Accepted) Unmatched() (notes []Finding) {
 	for _, id := range slices.Sorted(maps.Keys(a.matched)) {
 		if !a.matched[id] {
 			notes = append(notes, Finding{Level: Alike, Subject: "--accept " + id,
-				Message: "no finding has this ID, so the flag has no effect; the finding may be gone, or may have another ID now"})
+				Message: "no finding has this ID, so the flag has no effect and opens no route; " +
+					"an ID changes with the input and between releases, so review the remaining findings and use their IDs"})
 		}
 	}
 	return notes

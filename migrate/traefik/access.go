@@ -39,9 +39,8 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	case reliesOnUntrustedProxy(depth, excluded, trustedProxies):
 		// headgate would mistake the unknown proxy for the client. If the allow-list is 10.0.0.0/8 and the proxy is 10.0.0.5, everyone would get
 		// in.
-		strategy.FailClosed("headgate finds the client by the addresses of the proxies; " +
-			"list them all in forwardedHeaders.trustedIPs of the entry " +
-			"point, write depth: 1, and convert again")
+		strategy.FailClosed("headgate would mistake an unlisted proxy for the client; " +
+			"list all proxies in forwardedHeaders.trustedIPs of the entry point, set depth: 1, and convert again")
 	case !hasStrategy:
 		// Without a strategy, Traefik checks the address of the connection, and with one it checks X-Forwarded-For. headgate cannot do
 		// both, because all its checks use the same client IP.
@@ -54,7 +53,7 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	}
 	ranges := config.Get("sourceRange").Texts()
 	if len(ranges) == 0 {
-		config.FailClosed("Traefik does not serve a list without sourceRange")
+		config.FailClosed("Traefik does not serve a route whose allowlist has no sourceRange")
 		return nil
 	}
 	return framework.Map{"clients": framework.Map{"allow": toCIDRs(ranges)}}
@@ -118,14 +117,15 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 	reportDroppedAuthOptions(config)
 	for _, key := range []string{"forwardBody", "preserveRequestMethod"} {
 		if config.Get(key).Bool() {
-			config.Get(key).FailClosed("the server is asked with GET and without the body; write an ExternalAuth filter")
+			config.Get(key).FailClosed(
+				"headgate calls the authentication server with GET and without the request body; use an ExternalAuth filter instead")
 		}
 	}
 	if requestHeaders := config.Get("authRequestHeaders"); len(requestHeaders.Texts()) > 0 {
 		requestHeaders.Note("headgate sends all request headers to the authentication server")
 	}
 	if skip := config.Get("tls.insecureSkipVerify"); skip.Bool() && address.Scheme == "https" {
-		skip.Differs("the server's certificate is verified; name a ConfigMap with its authority in external.ca of the EdgePolicy")
+		skip.Differs("headgate verifies the authentication server's certificate; name a ConfigMap with its CA in external.ca of the EdgePolicy")
 	}
 	if pattern := config.Get("authResponseHeadersRegex"); pattern.Text() != "" {
 		pattern.FailClosed("clients could forge these headers; list them in authResponseHeaders, and convert again")
@@ -141,7 +141,7 @@ func convertAuthResponseHeaders(result *step, list framework.Field) (claims, for
 	for _, item := range list.Items() {
 		name := item.Text()
 		if unforwardableHeader.MatchString(name) {
-			item.Differs("the pod does not get header %s from the server", name)
+			item.Differs("headgate does not copy the header %s from the authentication server's response to the request", name)
 			if strings.EqualFold(name, "Authorization") || strings.Contains(name, "_") {
 				// Without the auth server's value, the backend would get the client's value and trust it. So remove the header from the request. An
 				// edit without a value does that.
@@ -173,7 +173,8 @@ func reportDroppedAuthOptions(config framework.Field) {
 		}
 	}
 	if cookies := config.Get("addAuthCookiesToResponse"); len(cookies.Texts()) > 0 {
-		cookies.Differs("it is left out; check that sessions which the server renews with these cookies last")
+		cookies.Differs(
+			"this option is left out; if the authentication server renews sessions with these cookies, check that users stay signed in")
 	}
 }
 

@@ -20,13 +20,14 @@ func (t *translation) readTrustedProxies(e *entryPoint) {
 				"if a proxy terminates TLS and forwards to this HTTP port, a redirect to HTTPS causes a loop; make that proxy connect to port 443")
 		}
 	}
-	const risk = "until then, lists of client IPs check the address of the load balancer"
+	const risk = "until then, IP allowlists check the load balancer's address"
 	if trustAll := e.option("proxyprotocol.insecure"); trustAll.isTrue() {
 		trustAll.from.Differs("headgate trusts only the proxies that you list; set trustedProxies and listeners.proxyProtocol; %s", risk)
 	}
 	if trusted := e.option("proxyprotocol.trustedips"); trusted.value != "" {
 		t.addSettingValues(trusted.from, "trustedProxies", toCIDRs(trusted.list())...)
-		trusted.from.Differs("if all connections begin with a PROXY header, set listeners.proxyProtocol, which demands one; %s", risk)
+		trusted.from.Differs(
+			"if all connections begin with a PROXY header, set listeners.proxyProtocol, which makes that header mandatory; %s", risk)
 	}
 }
 
@@ -39,9 +40,9 @@ func (t *translation) chooseClientIPSource() {
 	}
 	if len(t.connectionIPChecks) > 0 && !t.checksForwardedIP {
 		for _, trusted := range t.trustedProxyOptions {
-			trusted.from.Differs("it is left out, because %s checks the address of the connection, and headgate would check the one in "+
-				"X-Forwarded-For; so pods see the proxy as the client. To check the forwarded address, give each ipAllowList "+
-				"ipStrategy.depth: 1, and convert again", t.connectionIPChecks[0].Object())
+			trusted.from.Differs("this setting is left out, so pods see the proxy as the client. "+
+				"The reason is that %s checks the connection's source address, and headgate would then check X-Forwarded-For instead. "+
+				"To check the forwarded address, set ipStrategy.depth: 1 in each ipAllowList, and convert again", t.connectionIPChecks[0].Object())
 		}
 		return
 	}
@@ -50,8 +51,8 @@ func (t *translation) chooseClientIPSource() {
 		t.addSettingValues(trusted.from, "useForwardedHeaders", "true")
 	}
 	for _, check := range t.connectionIPChecks {
-		check.FailClosed("it checks the address of the connection, while another list checks the one in X-Forwarded-For, and headgate has " +
-			"one client IP for both; use an ipAllowList with ipStrategy.depth: 1 here, too, and convert again")
+		check.FailClosed("this list checks the connection's source address and another list checks X-Forwarded-For, " +
+			"but headgate uses the same client IP for both; use an ipAllowList with ipStrategy.depth: 1 here too, and convert again")
 	}
 }
 

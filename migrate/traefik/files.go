@@ -13,7 +13,7 @@ import (
 
 func (t *translation) closeForUnreadableConfig(field framework.Field, remedy string) {
 	t.CloseAll(field,
-		"this configuration is not read, and may give an entry point middlewares or demand client certificates; %s, and convert again", remedy)
+		"this configuration is not read, and may add middlewares to an entry point or require client certificates; %s, and convert again", remedy)
 }
 
 func (t *translation) readEnvFrom(install *installation, list framework.Field) {
@@ -91,7 +91,7 @@ func (t *translation) readVolumes(install *installation, volumes framework.Field
 	return unreadable
 }
 
-const secretMountRemedy = "give the files of this Secret as a mounted ConfigMap"
+const secretMountRemedy = "pass the files of this Secret as a mounted ConfigMap instead"
 
 // checkMounts makes all routes fail closed if an unreadable mount may overlap a path from which Traefik loads configuration. Other
 // mounts are assumed to hold certificates, users or plugins. Call it after the options are read, because they name these paths.
@@ -167,7 +167,8 @@ var globalRestriction = lazyregexp.New(`(?is)clientAuth|` +
 func (t *translation) closeAllIfTextRestricts(file framework.Field) {
 	text, _ := file.Peek().(string)
 	if globalRestriction.MatchString(text) {
-		t.CloseAll(file, "it may give entry points middlewares, or demand client certificates; write it as plain YAML, and convert again")
+		t.CloseAll(file, "this file cannot be read, and may add middlewares to entry points or require client certificates; "+
+			"rewrite it as plain YAML, and convert again")
 	}
 }
 

@@ -136,7 +136,7 @@ func (a *routeAdapter) closeForClientCertificates(e *entryPoint) {
 	for _, tlsOptions := range specs {
 		asksForClientCert := tlsOptions.Get("clientAuth").Exists() && tlsOptions.Get("clientAuth.clientAuthType").Peek() != "NoClientCert"
 		if asksForClientCert {
-			a.route.Source.Get("spec.parentRefs").FailClosed("%s asks for client certificates on its listener; write tls.frontend into the Gateway",
+			a.route.Source.Get("spec.parentRefs").FailClosed("%s requires client certificates on its listener; set tls.frontend in the Gateway",
 				tlsOptions.Object())
 		}
 	}
@@ -257,7 +257,7 @@ func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme s
 		if isSinglePrefix && len(ruleBranches) == 1 && !alreadyChangesURL {
 			singleBranch = ruleBranches[0]
 		} else {
-			ruleInInput.FailClosed("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")
+			ruleInInput.FailClosed("its middlewares treat the paths of this rule differently; split it into rules with one PathPrefix each")
 		}
 	}
 	applySteps(routeRule, steps, singleBranch, scheme)

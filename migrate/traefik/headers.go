@@ -111,7 +111,8 @@ func readCORS(config framework.Field) *gatewayv1.HTTPCORSFilter {
 	}
 	config.Get("addVaryHeader").MarkConverted() // The CORS filter has no such setting.
 	if patterns := config.Get("accessControlAllowOriginListRegex"); len(patterns.Texts()) > 0 {
-		patterns.Differs("these origins are not allowed; list them in the CORS filter, where https://*.example.com is possible")
+		patterns.Differs("origins given as regular expressions are not converted; " +
+			"list them in the CORS filter, which supports wildcards such as https://*.example.com")
 	}
 	if len(cors.AllowOrigins) > 0 {
 		config.Get("accessControlAllowOriginList").Note("headgate answers preflight requests with 204, before any access control")

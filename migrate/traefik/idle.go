@@ -12,10 +12,12 @@ func (t *translation) noteUnusedRouter(r *router, format string, args ...any) {
 }
 
 func (t *translation) noteWrongScheme(r *router, e *entryPoint) {
-	const noTLSFormat = "it does not ask for TLS, so Traefik gives it only plain HTTP on entry point %s, which is converted as HTTPS; %s"
+	const noTLSFormat = "this router does not enable TLS, so Traefik sends it only plain HTTP requests, " +
+		"but its entry point %s is converted to an HTTPS listener; %s"
 	switch {
 	case r.tls != nil:
-		t.noteUnusedRouter(r, "it asks for TLS, but entry point %s is converted as plain HTTP; name an entry point with TLS", e.name)
+		t.noteUnusedRouter(r,
+			"this router enables TLS, but its entry point %s is converted to a plain HTTP listener; use an entry point with TLS", e.name)
 	case r.source.Kind == "Ingress":
 		t.noteUnusedRouter(r, noTLSFormat, e.name, "spec.tls only loads certificates, so set "+annotationPrefix+`router.tls to "true"`)
 	default:

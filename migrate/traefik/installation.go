@@ -324,7 +324,7 @@ func (in *installation) selectEntryPoints(names []string, field framework.Field)
 	}
 	// A route on the entry point "traefik" needs no warning, because that is for Traefik's own dashboard.
 	if len(found) == 0 && !slices.Contains(names, "traefik") {
-		field.Differs("clients outside the cluster reach none of its entry points")
+		field.Differs("none of its entry points is reachable from outside the cluster")
 	}
 	return found
 }

@@ -94,7 +94,7 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 	case len(found) == 0:
 		refField.FailClosed("%s %s is not in the input; add it, and convert again", kind, name)
 	case found[0].Namespace != found[len(found)-1].Namespace: // A qualified name is ambiguous: a-b-c can mean a/b-c or a-b/c.
-		refField.FailClosed("%s may mean %s or %s; rename one", name, found[0], found[len(found)-1])
+		refField.FailClosed("%s could refer to %s or to %s; rename one of them", name, found[0], found[len(found)-1])
 	case !s.watchedBy("kubernetescrd").Includes(found[0]):
 		refField.FailClosed("Traefik does not serve this, because it does not watch the namespace or the labels of %s", found[0])
 	default:
@@ -187,7 +187,7 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 	result := &step{from: def.from}
 	if len(def.spec.Keys()) != 1 {
 		result.restrictsAccess = true
-		def.spec.FailClosed("Traefik serves only a middleware of exactly one type")
+		def.spec.FailClosed("Traefik accepts a middleware only if it has exactly one type")
 		return result
 	}
 	kind := def.spec.Keys()[0]
@@ -227,9 +227,11 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 	case "contentType":
 		config.Note("headgate never guesses a Content-Type")
 	case "errors":
-		config.Differs("error pages come from no Service; put them into a ConfigMap, and name it in pages of an EdgePolicy")
+		config.Differs(
+			"headgate cannot fetch error pages from a Service; put them into a ConfigMap, and name it in the field pages of an EdgePolicy")
 	case "inFlightReq":
-		config.Differs("requests in flight are limited only for a whole Service; give it the annotation headgate.io/max-requests")
+		config.Differs(
+			"headgate can limit concurrent requests only for a whole Service; give the Service the annotation headgate.io/max-requests")
 	case "grpcWeb":
 		config.Differs("headgate does not translate gRPC-Web")
 	case "plugin":
@@ -268,7 +270,7 @@ func convertRateLimit(config framework.Field) framework.Map {
 	}
 	requests := max(1, int(math.Round(average*float64(window)/float64(period))))
 	if burstSize > requests {
-		burst.Differs("a client may send only the %d requests of one %s at once", requests, windowName)
+		burst.Differs("the burst becomes smaller: a client may send at most the %d requests of one %s at once", requests, windowName)
 	} else if burstSize < requests {
 		burst.Note("the burst becomes larger: a client may send all %d requests of one %s at once", requests, windowName)
 	}
@@ -277,10 +279,10 @@ func convertRateLimit(config framework.Field) framework.Map {
 		strategy.Note("ipStrategy is left out; headgate uses trustedProxies to find the client IP")
 	}
 	if source.Get("requestHeaderName").Text() != "" || source.Get("requestHost").Bool() {
-		source.Differs("requests are counted by the client's address")
+		source.Differs("in headgate, the limit applies to each client IP")
 	}
 	if redis := config.Get("redis"); redis.Exists() {
-		redis.Differs("each edge host counts for itself")
+		redis.Differs("each edge host counts requests separately")
 	}
 	return framework.Map{"limits": []framework.Map{{"requests": requests, "per": windowName}}}
 }
@@ -291,7 +293,7 @@ func convertBuffering(config framework.Field) framework.Map {
 		proxy["maxBodySize"] = units.FormatSize(int64(size))
 	}
 	if size := config.Get("maxResponseBodyBytes"); size.Int() > 0 {
-		size.Differs("responses have no limit")
+		size.Differs("headgate does not limit the size of responses")
 	}
 	config.Note("headgate decides by itself how much of a body it keeps in memory, and retries failed connections")
 	return framework.Map{"proxy": proxy}
@@ -303,7 +305,7 @@ var failureRatio = lazyregexp.New(`^(?:NetworkErrorRatio\(\)|ResponseCodeRatio\(
 func convertCircuitBreaker(config framework.Field) framework.Map {
 	parts := failureRatio.FindStringSubmatch(strings.ReplaceAll(config.Get("expression").Text(), " ", ""))
 	if parts == nil {
-		config.Differs("headgate's breaker opens only by the share of failed requests; write breaker in an EdgePolicy")
+		config.Differs("headgate's circuit breaker opens only on the ratio of failed requests; set breaker in an EdgePolicy")
 		return nil
 	}
 	ratio, _ := strconv.ParseFloat(parts[1], 64) // The pattern matches only valid numbers.

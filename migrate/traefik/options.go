@@ -114,7 +114,7 @@ func (o options) addEnvironment(list framework.Field) {
 			mayRestrictAccess := strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")
 			if valueFrom := variable.Get("valueFrom"); valueFrom.Exists() && mayRestrictAccess {
 				value = "unknown" // No middleware or TLS option is found under this name, so the routes fail closed.
-				valueFrom.FailClosed("it is not read; write the value itself, and convert again")
+				valueFrom.FailClosed("valueFrom is not resolved; replace it with the value itself, and convert again")
 			}
 			o[key] = &option{value: value, from: variable}
 		}

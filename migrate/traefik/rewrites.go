@@ -156,7 +156,8 @@ func newRegexTransform(config framework.Field, patterns []string, applyPattern f
 		hosts, paths, onlyWholeHosts, ok := rule.ExtractLiterals(re)
 		if !ok {
 			config.FailClosed(
-				"Gateway API replaces only a whole path or a literal prefix, and this regular expression asks for more; write a rule for each path")
+				"Gateway API can replace only a whole path or a literal prefix, which cannot express this regular expression; " +
+					"write a rule for each path")
 			return nil
 		}
 		compiled = append(compiled, re)
@@ -396,7 +397,8 @@ func (c chain) splitByEffect(match rule.Match, scheme string, port int) (branche
 	lacksExactHost := !match.Host.IsExact() && slices.ContainsFunc(transforms, func(st *step) bool { return st.needsHost })
 	if !convertible || lacksExactHost {
 		for _, st := range transforms {
-			st.from.FailClosed("Gateway API can replace the host, and the whole path or a prefix, only by fixed texts, and this asks for more")
+			st.from.FailClosed(
+				"Gateway API can replace only the host, the whole path or a prefix, and only with fixed text, which cannot express this middleware")
 		}
 		return append(branches, branch{Match: match})
 	}
@@ -423,7 +425,8 @@ func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (branches []b
 		// For the literal /api, there are two such ranges: the paths like /x/api, and the paths like /apix (a "partial segment").
 		hasLiteralInMiddle := !candidate.paths.IsPartialSegment()
 		if hasLiteralInMiddle {
-			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", candidate.literal)
+			c.from.Differs(
+				"headgate rewrites %s only at the start of a path, not in the middle; begin the regular expression with ^", candidate.literal)
 			continue
 		}
 		matchesOnlyPartialSegment := coversWholeMatch && match.Path.IsPartialSegment()
@@ -449,7 +452,7 @@ func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	traefikTarget, convertedTarget := noQuery.path, p.effect.path
 	switch {
 	case traefikTarget != convertedTarget: // The range has paths like /x/api, and probePartialMatch has given it the target of /api itself.
-		c.from.Note("a path that only contains %s is redirected to %s", p.literal, p.path)
+		c.from.Note("a path that contains %s, but does not equal it, is redirected to %s", p.literal, p.path)
 	case withQuery.redirectCode == 0: // Traefik does not redirect a request with a query, but headgate will.
 		c.from.Note("unlike Traefik, headgate also redirects %s if the request has a query string", p.sample)
 	case withQuery.path == noQuery.path && !strings.ContainsAny(p.path, "?#"): // Traefik drops the query.

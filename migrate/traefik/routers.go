@@ -67,7 +67,7 @@ func (t *translation) readRoutes(object *framework.Object) {
 	case unwatched: // Traefik does not serve the object, so converting it would publish something that was private. Leave it out.
 		t.DropUnwatched(object)
 	case install == nil:
-		object.Get("spec").FailClosed("it names no class, and each Traefik of the input serves only its own")
+		object.Get("spec").FailClosed("this object has no class, and each Traefik in the input serves only its own class")
 	case object.Kind == "Ingress":
 		t.readIngress(install, object)
 	default:
@@ -97,7 +97,8 @@ func (r *router) parseRule(text string, priority int) {
 	case err != nil && r.restrictsAccess():
 		r.matches = rule.Widen(text)
 		r.from.FailClosed(
-			"its middlewares may restrict access, so all that its rule may mean fails closed; correct the rule, and convert again: %v", err)
+			"its rule cannot be converted and its middlewares may restrict access, so every request that the rule might match fails closed; "+
+				"correct the rule, and convert again: %v", err)
 	case err != nil:
 		r.from.Differs("its rule is left out: %v", err)
 	}
@@ -125,7 +126,8 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 				continue
 			}
 			route.FailClosed(
-				"it protects Traefik's own pages, and no other rule may get its requests; remove it if they may, and see headgate dashboard")
+				"this route protects Traefik's own pages, so it fails closed to keep its requests from reaching another rule; " +
+					"remove it if that is no risk, and use 'headgate dashboard' instead")
 		}
 		for _, m := range r.matches {
 			if tls != nil && tls.secret.Name != "" {
@@ -159,7 +161,7 @@ func (t *translation) routerOfRoute(s scope, object *framework.Object, route fra
 		r.steps = append(r.steps, r.service.steps...)
 	} else if list := route.Get("middlewares"); len(list.Items()) > 0 {
 		list.FailClosed(
-			"a route for streams can limit neither clients nor connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
+			"a TCP, TLS or UDP route cannot restrict clients or limit connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
 	}
 	if object.Kind != "IngressRouteUDP" {
 		r.parseRule(route.Get("match").Text(), route.Get("priority").Int())

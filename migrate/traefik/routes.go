@@ -102,7 +102,7 @@ func (e *entryPoint) hasCatchAllTCPRouter() bool {
 func (t *translation) convertHTTPRouters(e *entryPoint) {
 	if e.hasCatchAllTCPRouter() {
 		for _, r := range e.routers {
-			t.noteUnusedRouter(r, "a TCP router takes all connections of entry point %s", e.name)
+			t.noteUnusedRouter(r, "a catch-all TCP router gets all connections of entry point %s", e.name)
 		}
 		e.routers = nil
 	}
@@ -126,7 +126,8 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 		r := claim.Target.router
 		hostListener := listener
 		if claim.StealsFrom != nil {
-			r.from.FailClosed("it would take requests of %s, which has a higher priority; make the two rules disjoint", claim.StealsFrom.source)
+			r.from.FailClosed("in headgate, this rule would get requests of %s, which has a higher priority; "+
+				"change the two rules so that their matches do not overlap", claim.StealsFrom.source)
 		}
 		var tlsFields []framework.Field // the input fields that affect the TLS handshake; if one fails closed, so does the route
 		if scheme == "https" {
@@ -177,7 +178,8 @@ func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 		t.RequestAppProtocol(claimTarget.from, backend.Namespace, backend.Name, backend.port, "kubernetes.io/h2c")
 		if t.http1Ports[backend] { // Another router speaks HTTP/1 to the same port.
 			claimTarget.from.Differs(
-				"all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule",
+				"all routes to port %d of Service %s will use HTTP/2, because a port has only one appProtocol; "+
+					"give the Service a second port for this rule",
 				backend.port, backend.Key)
 		}
 	}
@@ -229,7 +231,8 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 		}
 		if r.restrictsAccess() && slices.ContainsFunc(lowerPriority, isOpenFallback) {
 			r.from.FailClosed(
-				"methods that Gateway API lacks, such as PROPFIND, would reach an open rule; name the methods of that rule, and convert again")
+				"Gateway API cannot match methods such as PROPFIND, so they would reach an unprotected rule; " +
+					"list the methods of that rule explicitly, and convert again")
 			return anyMethod
 		}
 		r.from.Note("this route does not match methods that Gateway API does not support, such as PROPFIND")
@@ -297,12 +300,13 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 	for _, r := range e.streamRouters {
 		for _, m := range r.matches {
 			if m.ClientIP != "" || len(m.DeniedClientIPs) > 0 || m.OmittedMatcher != "" {
-				r.from.FailClosed("a route for streams can match only by names and wildcards")
+				r.from.FailClosed("a TCP or TLS route can match only on hostnames and wildcards")
 			}
 			clashesWithHTTP := m.Host.Name == "" && len(e.routers) > 0 // The router would take all connections of a port that also serves HTTP.
 			hostIsInvisible := m.Host.Name != "" && r.tls == nil       // a hostname is sent only with TLS, as SNI
 			if clashesWithHTTP || hostIsInvisible {
-				r.from.Differs("it is left out on port %d, where only a name in TLS can tell it from other routes", e.publicPort)
+				r.from.Differs(
+					"this router is left out on port %d, where it could be told from other routes only by a TLS server name (SNI)", e.publicPort)
 				continue
 			}
 			claims = append(claims, rule.Claim[target]{Match: rule.Match{Host: m.Host}, Target: target{router: r}})
@@ -328,8 +332,8 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 			tlsFields = t.configureListenerTLS(&listener, e, claim.Host.Name, e.streamRouters)
 		}
 		if listener.Protocol == gatewayv1.TLSProtocolType && slices.ContainsFunc(r.service.backends, isPostgres) {
-			r.from.Differs("PostgreSQL's clients negotiate before they start TLS, which headgate does not understand; " +
-				"use a TCPRoute on a port of its own, or clients with sslnegotiation=direct")
+			r.from.Differs("PostgreSQL clients negotiate in plain text before they start TLS, which headgate does not support; " +
+				"use a TCPRoute on its own port, or clients with sslnegotiation=direct")
 		}
 		route := t.routeFor(r.source, kind, claim.Host.Name, listener, tlsFields)
 		route.Installation = e.frameworkRecord

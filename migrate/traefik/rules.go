@@ -67,7 +67,7 @@ func (t *translation) clientIPPolicy(handler target) *framework.Policy {
 	}
 	matchField := handler.from.Get("match")
 	t.connectionIPChecks = append(t.connectionIPChecks, matchField)
-	matchField.Differs("clients that ClientIP does not match get 403, and no other route")
+	matchField.Differs("clients that ClientIP does not match get 403, instead of falling through to another route")
 	return t.Policy(handler.from, handler.source.Name+"-clients", framework.Map{"clients": clients})
 }
 
@@ -111,7 +111,7 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		// request. A different path could change the server's decision, so the rule fails closed. Different headers get only a note.
 		if middleware.callsAuthServer && rewritesPath && slices.ContainsFunc(steps[:i], isRewrite) {
 			routerField.FailClosed(
-				"its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
+				"its authentication server would see the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaderEdits) > 0 {
 			routerField.Note("the authentication server gets the request headers before the other middlewares change them")
 		}
@@ -140,7 +140,8 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		routeRule.BackendRefs = nil
 		// A router has no field "rewrite". The key is made up, and only gives the finding a position below the router.
 		routerField.Key("rewrite").
-			Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
+			Differs(
+				"a prefix cannot be replaced in a path that a regular expression matches, so paths that only a regular expression can match get 500")
 	case redirects:
 		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(pathChange))
 	default:

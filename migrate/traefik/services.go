@@ -58,7 +58,7 @@ func (t *translation) readServices(s scope, items []framework.Field, depth int) 
 		if len(items) > 1 { // Traefik applies these settings to one member, but the converted rule applies them to all its backends.
 			hasOwnSettings := len(ref.Get("middlewares").Items()) > 0 || ref.Get("passHostHeader").Peek() == false
 			if hasOwnSettings {
-				ref.Differs("its middlewares and its Host apply to all backends of the rule")
+				ref.Differs("in headgate, its middlewares and its Host header setting apply to all backends of the rule")
 			}
 		}
 	}
@@ -112,7 +112,7 @@ func (t *translation) readKubernetesService(s scope, ref framework.Field, namesp
 	strategy := ref.Get("strategy")
 	isRoundRobin := slices.Contains([]string{"", "wrr", "RoundRobin"}, strategy.Text())
 	if !isRoundRobin {
-		strategy.Differs("endpoints take turns; choose another way with the annotation headgate.io/load-balance of the Service")
+		strategy.Differs("headgate uses round robin instead; choose another algorithm with the Service's annotation headgate.io/load-balance")
 	}
 	s.namespace = namespace
 	result.session = convertStickyCookie(ref.Get("sticky.cookie"), ref.Get("sticky.cookie.name"))
@@ -250,7 +250,7 @@ func (t *translation) convertTransport(
 	serverName := cmp.Or(transportSpec.Get("serverName").Text(), externalName)
 	ca := firstRootCA(transportSpec)
 	if clientCerts := transportSpec.Get("certificatesSecrets"); len(clientCerts.Items()) > 0 {
-		clientCerts.Differs("the pod gets no client certificate; name one for all backends in tls.backend of the Gateway")
+		clientCerts.Differs("headgate presents no client certificate to the pod; set one for all backends in tls.backend of the Gateway")
 	}
 	switch {
 	case scheme == "h2c":
@@ -286,7 +286,7 @@ func firstRootCA(transport framework.Field) gatewayv1.LocalObjectReference {
 		}
 		cas = append(cas, gatewayv1.LocalObjectReference{Kind: kind, Name: gatewayv1.ObjectName(name.Text())})
 		if len(cas) > 1 {
-			name.Differs("only %s %s is trusted; put all authorities into it", cas[0].Kind, cas[0].Name)
+			name.Differs("only the CAs in %s %s are trusted; put all CA certificates into that object", cas[0].Kind, cas[0].Name)
 		}
 	}
 	for _, ref := range transport.Get("rootCAsSecrets").Items() {

@@ -258,7 +258,7 @@ func (t *translation) recordMinTLSVersions(specs []framework.Field) {
 func (t *translation) applyMinTLSVersion() {
 	for _, version := range t.tls13Fields {
 		if t.allowsOlderTLS {
-			version.Differs("TLS 1.2 is offered, too; tls.protocols of headgate.yaml holds for all hostnames")
+			version.Differs("headgate also offers TLS 1.2; tls.protocols in headgate.yaml changes that for all hostnames")
 		} else {
 			t.RequestSetting(version, "tls.protocols", "TLSv1.3")
 		}
@@ -267,7 +267,7 @@ func (t *translation) applyMinTLSVersion() {
 
 func (t *translation) applyTLSOption(listener *framework.Listener, spec framework.Field) {
 	if version := spec.Get("minVersion"); version.Text() == "VersionTLS10" || version.Text() == "VersionTLS11" {
-		version.Differs("clients need TLS 1.2; tls.protocols of headgate.yaml can admit older ones for all hostnames")
+		version.Differs("headgate requires at least TLS 1.2; tls.protocols in headgate.yaml can allow older versions for all hostnames")
 	}
 	for key := range strings.FieldsSeq(
 		"maxVersion cipherSuites curvePreferences sniStrict alpnProtocols disableSessionTickets preferServerCipherSuites") {
@@ -333,7 +333,8 @@ func (t *translation) convertACMEResolver(in *installation, prefix string) {
 		t.RequestSetting(dnsProvider.from, "acme.dns.cloudflareTokenFile", "/etc/headgate/cloudflare-token")
 		t.AddPlanStep("Put the API token of Cloudflare into /etc/headgate/cloudflare-token on each edge host, readable by the group headgate.")
 	case dnsProvider.value != "":
-		dnsProvider.from.Differs("names are checked on port 80; for this provider of DNS, write acme.dns.acmeSh or acme.dns.rfc2136")
+		dnsProvider.from.Differs(
+			"headgate uses HTTP-01 challenges on port 80 instead; to keep using this DNS provider, set acme.dns.acmeSh or acme.dns.rfc2136")
 	case tlsChallenge.isTrue():
 		t.RequestSetting(tlsChallenge.from, "acme.challenge", "tls-alpn-01")
 	}

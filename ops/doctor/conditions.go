@@ -70,7 +70,9 @@ func (r *checker) addCondition(verdict Verdict, c health.Condition) {
 		fix = "see the other findings of this report"
 	}
 	c.Message = strings.ReplaceAll(c.Message, "'"+health.RunDoctor+"'", "the other findings of this report")
-	r.lines = append(r.lines, Line{Area: r.area, Verdict: verdict, Code: c.Code, Message: textfile.OneLine(c.Message), Fix: textfile.OneLine(fix)})
+	r.lines = append(r.lines, Line{
+		Area: r.area, Verdict: verdict, Code: c.Code, Message: textfile.OneLine(c.Message), Fix: textfile.OneLine(fix),
+	})
 }
 
 // reportVIPConditions adds the conditions of the VIP process. Normally the daemon has reported them already, so this matters mainly if no

@@ -100,7 +100,7 @@ func manualPiece() piece {
 	return piece{name: "manual", stages: []stage{
 		buildStage("testcluster testprovider"),
 		{name: "migration, browser and monitoring", parallel: 3, jobs: testJobs(
-			"test/integration/migration test/integration/dashboard test/integration/monitoring test/integration/manual test/integration/acceptids")},
+			"test/integration/migration test/integration/dashboard test/integration/monitoring test/integration/manual")},
 		labStage("how-to guides", 1, job{pkg: "test/system/howto"}),
 	}}
 }

@@ -169,7 +169,8 @@ func (p *statusPage) printRevision(s admin.Status) {
 	} else {
 		c := s.Counts
 		p.AddLine("serves", "%s, %s, %s, %s, %s", units.FormatCount(c.Hostnames, "hostname"), units.FormatCount(c.Routes, "route"),
-			units.FormatCount(c.Upstreams, "Service port"), units.FormatCount(c.Endpoints, "endpoint"), units.FormatCount(c.Certificates, "certificate"))
+			units.FormatCount(c.Upstreams, "Service port"), units.FormatCount(c.Endpoints, "endpoint"),
+			units.FormatCount(c.Certificates, "certificate"))
 	}
 	if lastGood := s.LastKnownGoodState; lastGood != nil {
 		age := ""

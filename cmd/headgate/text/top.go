@@ -35,7 +35,8 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	var page strings.Builder
 	table := tabwriter.NewWriter(&page, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintf(table, "%s  %s  revision %d: %s, %s, %s\n\n", o.Host, o.Time.Format(time.TimeOnly), o.Revision,
-		units.FormatCount(o.Counts.Hostnames, "hostname"), units.FormatCount(o.Counts.Routes, "route"), units.FormatCount(o.Counts.Endpoints, "endpoint"))
+		units.FormatCount(o.Counts.Hostnames, "hostname"), units.FormatCount(o.Counts.Routes, "route"),
+		units.FormatCount(o.Counts.Endpoints, "endpoint"))
 	v.printAttentionItems(table, o)
 	v.printResources(table, o.Resources)
 	shownTraffic := o.Traffic

@@ -1,7 +1,7 @@
 # An authorization without an authPolicy turns the global server on, although that is off by default.
 #= HTTPRoute shop/on: "externalAuth"
 #= HTTPRoute shop/off: "rules":[{"backendRefs":[{"name":"web","port":80}],"matches"
-#= HTTPProxy shop/off: Contour calls it invalid
+#= HTTPProxy shop/off: Contour reports this object as invalid
 {apiVersion: projectcontour.io/v1alpha1, kind: ContourDeployment, metadata: {name: public}, spec: {runtimeSettings: {
   globalExtAuth: {extensionRef: {name: auth}, authPolicy: {disabled: true}}}}}
 ---

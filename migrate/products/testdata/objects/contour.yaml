@@ -9,7 +9,7 @@
 #= tls.protocols: TLSv1.3
 #= EdgePolicy edge/contour-paths: {"host":"includes.contour.test","paths":{"/":["ci-root"],"/app":["ci-root"],"/blog":["ci-blog","ci-root"]}}
 #= EdgePolicy edge/contour-paths: {"host":"thief.contour.test","paths":{"/":["ct"]}}
-#= HTTPProxy ci-blog/blog: includes itself
+#= HTTPProxy ci-blog/blog: creates a cycle
 #= HTTPProxy ci-blog/orphan: is notServed
 apiVersion: projectcontour.io/v1
 kind: HTTPProxy

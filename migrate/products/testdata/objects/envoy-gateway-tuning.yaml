@@ -57,7 +57,7 @@
 {apiVersion: gateway.networking.k8s.io/v1, kind: BackendTLSPolicy, metadata: {name: p}, spec: {targetRefs: [{kind: Service, name: vault}]}}
 ...
 # headgate has no optional PROXY header.
-#= HTTPRoute shop/w: connections with a PROXY header fail
+#= HTTPRoute shop/w: connections with a PROXY header will fail
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: g}, spec: {gatewayClassName: eg, listeners: [{name: h, protocol: HTTP, port: 80}]}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: w}, spec: {parentRefs: [{name: g}], rules: [{backendRefs: [{name: w, port: 80}]}]}}

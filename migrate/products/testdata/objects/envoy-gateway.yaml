@@ -107,7 +107,7 @@ spec:
   oidc: {provider: {issuer: "https://idp.guard.test"}, clientID: shop, clientSecret: {name: login}, cookieNames: {idToken: id}}
   jwt: {providers: [{name: idp, issuer: "https://idp.guard.test", audiences: [shop], remoteJWKS: {uri: "https://idp.guard.test/keys"}, claimToHeaders: [{claim: sub, header: X-User}]}]}
 ---
-#= HTTPRoute shop/behind: may find another address for a client
+#= HTTPRoute shop/behind: may determine a different client IP
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: hops}, spec: {gatewayClassName: eg, listeners: [{name: http, protocol: HTTP, port: 80}]}}
 ---
 apiVersion: gateway.envoyproxy.io/v1alpha1

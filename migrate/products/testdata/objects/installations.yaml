@@ -199,7 +199,7 @@ spec:
   spec: {routes: [{match: 'Host(`wiki.test`)', services: [{name: web, port: 80}]}]}}
 ...
 # A check on the Gateway would refuse the connections of its TCP route.
-#= findings: refuses all connections to its TCPRoute
+#= findings: reject all connections to its TCPRoute
 #= HTTPRoute shop/wiki: "headgate.io/policies":"office"
 apiVersion: apps/v1
 kind: Deployment

@@ -3,7 +3,7 @@
 #= headers.forwardedFor: X-Real-IP
 #= Ingress shop/open: reachable only inside the cluster
 #= Ingress shop/open: the directive of nginx_proxy_deny
-#= Ingress shop/token: give --with-secrets
+#= Ingress shop/token: pass --with-secrets
 {apiVersion: apps/v1, kind: Deployment, metadata: {name: proxy}, spec: {template: {metadata: {labels: {app: kong}}, spec: {containers: [{image: kong, env: [
   {name: KONG_PROXY_LISTEN, value: "0.0.0.0:8000"}, {name: KONG_TRUSTED_IPS, value: 192.0.2.0/24}, {name: KONG_NGINX_PROXY_DENY, value: 198.51.100.7}]}]}}}}
 ---

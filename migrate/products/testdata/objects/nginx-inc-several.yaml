@@ -3,7 +3,7 @@
 #= HTTPRoute shop/public: "retry":{"attempts":1,"codes":[503]}
 #= HTTPRoute shop/private: "name":"nginx-inc-private"
 #= EdgePolicy shop/private-clients: "allow":["10.0.0.0/8"]
-#= VirtualServer shop/unclaimed: several controllers run
+#= VirtualServer shop/unclaimed: there are several controllers
 #= TransportServer shop/db: is closed
 {apiVersion: apps/v1, kind: Deployment, metadata: {name: a, namespace: ingress}, spec: {template: {spec: {containers: [
   {image: "nginx/nginx-ingress:5", args: [-nginx-configmaps=ingress/public, -ingress-class=public]}]}}}}

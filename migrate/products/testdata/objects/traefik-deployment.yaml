@@ -8,7 +8,7 @@
 #= IngressRoute shop/circle: is closed
 #= HTTPRoute shop/lax: "name":"traefik-shop-staff-ca"
 #= BackendTLSPolicy shop/vault: "hostname":"vault.test"
-#= IngressRoute shop/transport: only Secret one is trusted
+#= IngressRoute shop/transport: only the CAs in Secret one are trusted
 #= IngressRoute shop/transport: forwardingTimeouts
 #= HTTPRoute shop/app: is closed
 {apiVersion: apps/v1, kind: Deployment, metadata: {name: traefik}, spec: {template: {spec: {volumes: [{name: c, configMap: {name: static}}],

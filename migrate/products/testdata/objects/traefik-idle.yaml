@@ -2,8 +2,8 @@
 #= IngressRoute shop/app: is alike
 #= Gateway edge/traefik: "headgate.io/policies":"shop/office
 #= IngressRoute shop/copy: IngressRoute shop/app matches the same requests
-#= IngressRoute shop/plain: it does not ask for TLS
-#= IngressRoute shop/secure: it asks for TLS
+#= IngressRoute shop/plain: this router does not enable TLS
+#= IngressRoute shop/secure: this router enables TLS
 {apiVersion: apps/v1, kind: Deployment, metadata: {name: traefik}, spec: {template: {spec: {volumes: [{name: a, secret: {secretName: certificates}}],
   containers: [{image: "traefik:v3", args: ["--entrypoints.web.address=:80", "--entrypoints.websecure.address=:443"],
     volumeMounts: [{name: a, mountPath: /etc/traefik/certs}], envFrom: [{secretRef: {name: dns}}, {prefix: TRAEFIK_, configMapRef: {name: env}}]}]}}}}

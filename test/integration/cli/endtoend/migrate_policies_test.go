@@ -74,22 +74,22 @@ const ciliumEgressPolicy = `
 `
 
 // headgate runs outside the cluster, so network policies may keep it from reaching pods. `headgate migrate` must warn about them. It
-// evaluates Kubernetes NetworkPolicies, and reports CNI-specific policies and resources that it cannot read as "not judged".
+// evaluates Kubernetes NetworkPolicies, and reports CNI-specific policies and resources that it cannot read.
 func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
 	cluster.Apply(t, ingressNginxDeployment+"---"+ingressNginxEnvironment+statefulBackend+"---"+roleWithoutPolicies)
 	// Each expectation is the beginning of a finding in the form "SUBJECT: MESSAGE". The finding about shop/web has an empty subject. The
 	// administrator can read every policy. The limited user has roleWithoutPolicies, and gets a finding for each unreadable kind.
-	wantAsAdmin := []string{": the pods of Service shop/web admit no edge host because of NetworkPolicy deny"}
-	wantAsLimitedUser := []string{"statefulsets: not judged"}
+	wantAsAdmin := []string{": the pods of Service shop/web reject connections from the edge hosts because of NetworkPolicy deny"}
+	wantAsLimitedUser := []string{"statefulsets: these objects were not examined"}
 	for _, kind := range installCNIPolicies(t, cluster) {
 		name := "deny"
 		if kind.Namespaced {
 			name = "shop/deny"
 		}
-		wantAsAdmin = append(wantAsAdmin, kind.Name+" "+name+": not judged")
-		wantAsLimitedUser = append(wantAsLimitedUser, kind.Resource+"."+kind.Group+": not judged")
+		wantAsAdmin = append(wantAsAdmin, kind.Name+" "+name+": its effect is unknown")
+		wantAsLimitedUser = append(wantAsLimitedUser, kind.Resource+"."+kind.Group+": these objects were not examined")
 	}
 	limitedKubeconfig := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 	file := filepath.Join(t.TempDir(), "policy.yaml")
@@ -115,7 +115,7 @@ func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
 	})
 
 	cluster.Apply(t, stoppedCalicoServer)
-	wantAsAdmin = append(wantAsAdmin, "globalnetworkpolicies.projectcalico.org: not judged")
+	wantAsAdmin = append(wantAsAdmin, "globalnetworkpolicies.projectcalico.org: these objects were not examined")
 	forBothCommands(t, "an API group is unavailable", func(t *testing.T, command string) {
 		product.Eventually(t, func() error { // the API server takes a moment to add the group to its discovery
 			_, err := migrationFindings(t, wantAsAdmin, command, "--kubeconfig", cluster.KubeconfigPath)
