@@ -15,11 +15,13 @@ import (
 	"time"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/lazyregexp"
+	"headgate/internal/textfile"
 	"headgate/sync/source/folderwatch"
 )
 
-// folder is a folder of manifest files, with the objects that were last read from them. If a file becomes unreadable or invalid, its
-// previous objects stay in service.
+// folder is a folder of manifest files, with the objects that were last read from them. If a file becomes unreadable, invalid or empty,
+// its previous objects stay in service.
 type folder struct {
 	path             string
 	prefix           string // is put before file names in messages; "" if there is only one folder
@@ -241,9 +243,6 @@ func (f *folder) applyContent(name string, state *file, read fileContent, now ti
 	canSkipParsing := hasStamp && bytes.Equal(state.content, read.text) && !hadGracePeriod
 	// Record the new content, and keep the previous objects for now. This also ends any grace period, and clears writeWarning.
 	*state = file{stamp: read.stamp, content: read.text, parsed: state.parsed}
-	if len(read.text) == 0 && len(state.objects) > 0 {
-		f.suspicion = "the file " + path + " has become empty"
-	}
 	if canSkipParsing {
 		return
 	}
@@ -254,16 +253,31 @@ func (f *folder) applyContent(name string, state *file, read fileContent, now ti
 	mayBeIncomplete := isFirstOfSeveralScans && mayHaveEarlierWriter(read, now)
 	// result.invalid lists only the invalid objects whose kind and name are readable. The other two fields cover the rest.
 	hasInvalidObjects := len(result.invalid) > 0 || result.hasUnnamedObject || len(result.namesOfUnknownKind) > 0
-	needsPreviousObjects := mayBeIncomplete || result.hasSyntaxError || hasInvalidObjects
+	isEmpty := result.isEmpty() && !hasCommentedOutObject(read.text)
+	needsPreviousObjects := isEmpty || mayBeIncomplete || result.hasSyntaxError || hasInvalidObjects
 	// After a restart, the previous objects exist only in the saved copy.
 	if needsPreviousObjects && !hasEarlierVersion {
 		state.parsed = f.lastGoodStore.restore(path, f.origin(name))
+	}
+	// A failed command leaves its output file empty. Without the file's protected paths, a broader public path would get their requests.
+	if isEmpty && len(state.objects)+len(state.drafts) > 0 {
+		state.faults = []snapshot.Fault{{Origin: f.origin(name), KeepsLastGood: true,
+			Message: "the file has become empty, so its last good version is still served: write it again, or delete it to remove its objects"}}
+		return
 	}
 	if mayBeIncomplete {
 		f.keepMissingObjects(name, state, result)
 	}
 	state.parsed = result.mergeWith(state.parsed)
 	f.lastGoodStore.enqueue(path, result)
+}
+
+var commentedOutKind = lazyregexp.New(`(?m)^[ \t]*#[ \t#-]*kind:`)
+
+// hasCommentedOutObject tells objects that somebody has turned off on purpose from the mere header of a generated file.
+func hasCommentedOutObject(content []byte) bool {
+	text, _ := textfile.Decode(content) // The caller has parsed the content without an error.
+	return commentedOutKind.Match(text)
 }
 
 func (f *folder) origin(name string) string { return filepath.Join(f.prefix, name) }

@@ -97,6 +97,7 @@ func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 		},
 		{ingressList, []string{"Ingress default/l - @f.yaml:4"}}, // "-" means no hostname
 		{"a: [", []string{"Ingress default/l - @f.yaml:4", "fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept}},
+		{"", []string{"Ingress default/l - @f.yaml:4", emptiedFault("f.yaml")}},
 		{serviceManifest, []string{"Service default/web @f.yaml:1"}},
 	} {
 		t.Run("", func(t *testing.T) {
@@ -125,4 +126,42 @@ func TestAnUnknownKindKeepsOnlyTheObjectOfItsName(t *testing.T) {
 			t.Errorf("with %q: got %d Ingresses and the faults %v, want only the last good version of edited", wrong, len(s.Ingresses), s.Faults)
 		}
 	}
+}
+
+func emptiedFault(file string) string {
+	return "fault " + file + ": the file has become empty, so its last good version is still served: " +
+		"write it again, or delete it to remove its objects"
+}
+
+func TestAnEmptiedFileKeepsItsObjects(t *testing.T) {
+	for name, output := range map[string]string{
+		"nothing":             "",
+		"echo":                "\n",
+		"PowerShell":          "\xff\xfe",
+		"a header":            "# Generated, do not edit.\n---\n",
+		"kubectl get, failed": "apiVersion: v1\nitems: []\nkind: List\n",
+	} {
+		t.Run(name, func(t *testing.T) {
+			env := newTestEnv(t, Config{})
+			env.write("new.yaml", output) // It never had objects, so it is no fault.
+			env.write("site.yaml", ingress("a", "a.test"))
+			env.scan()
+			env.write("site.yaml", output)
+			for range 2 {
+				expectSnapshot(t, env.scan(), servedA, emptiedFault("site.yaml"))
+			}
+			env.must(os.Remove(filepath.Join(env.folder, "site.yaml")))
+			expectSnapshot(t, env.scan())
+		})
+	}
+}
+
+func TestCommentingOutAllObjectsRemovesThem(t *testing.T) {
+	env := newTestEnv(t, Config{})
+	env.write("site.yaml", ingress("a", "a.test"))
+	env.scan()
+	env.write("site.yaml", "# "+strings.ReplaceAll(ingress("a", "a.test"), "\n", "\n# "))
+	expectSnapshot(t, env.scan())
+	env.write("site.yaml", "")
+	expectSnapshot(t, env.scan())
 }

@@ -71,6 +71,11 @@ func parseIn(namespace, name string, content []byte) *parseResult {
 	return r
 }
 
+// isEmpty is also true for a file that has only white space, comments, separators or a List without items.
+func (r *parseResult) isEmpty() bool {
+	return len(r.objects)+len(r.drafts)+len(r.faults)+len(r.ignored) == 0
+}
+
 func formatOrigin(name string, line int) string { return fmt.Sprintf("%s:%d", name, line) }
 
 // mergeWith combines the result with what was kept of the file's previous content, and returns what to serve. An invalid object keeps its

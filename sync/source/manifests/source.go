@@ -148,7 +148,7 @@ type Health struct {
 	// Reason names the folders that cannot be read, and says what to do. It is "" if all can be read. The objects of such folders stay in
 	// service.
 	Reason string
-	// LastFault is when a scan last found something suspicious: a folder was unreadable, replaced or empty, or a file was emptied. FaultReason
+	// LastFault is when a scan last found something suspicious: a folder was unreadable, replaced or empty. FaultReason
 	// says which of these it was. If many objects vanish soon afterwards, the daemon doubts the deletion, and keeps serving them.
 	// Despite their names, the two fields are unrelated to the snapshot's Faults.
 	LastFault   time.Time

@@ -76,7 +76,7 @@ func TestAFileThatIsBeingWrittenIsNotRead(t *testing.T) {
 	}
 }
 
-func TestRunAppliesEmptiedFileOnlyAfterWriterCloses(t *testing.T) {
+func TestRunReportsEmptiedFileOnlyAfterWriterCloses(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	env.write("site.yaml", ingress("a", "a.test"))
 	waitForSnapshot := startSource(t, Config{Folders: []string{env.folder}, RescanInterval: time.Hour})
@@ -85,10 +85,10 @@ func TestRunAppliesEmptiedFileOnlyAfterWriterCloses(t *testing.T) {
 	env.write("other.yaml", serviceManifest)     // once this Service appears, the source has scanned the folder with the emptied file
 	waitForSnapshot(servedA, "Service default/web @other.yaml:1")
 	finish()
-	waitForSnapshot("Service default/web @other.yaml:1")
+	waitForSnapshot(servedA, "Service default/web @other.yaml:1", emptiedFault("site.yaml"))
 	// os.Truncate empties a file without opening it, so there is no writer to wait for.
 	env.must(os.Truncate(filepath.Join(env.folder, "other.yaml"), 0))
-	waitForSnapshot()
+	waitForSnapshot(servedA, "Service default/web @other.yaml:1", emptiedFault("other.yaml"), emptiedFault("site.yaml"))
 }
 
 func TestRestartWhileAFileIsBeingWritten(t *testing.T) {
@@ -132,7 +132,7 @@ func TestRestartWhileAFileIsBeingWritten(t *testing.T) {
 	})
 	t.Run("an empty file is filled later", func(t *testing.T) {
 		env, finish := restartMidWrite(t, leaseDenied, "")
-		expectSnapshot(t, env.scan(), servedA, servedB, incompleteWarning)
+		expectSnapshot(t, env.scan(), servedA, servedB, emptiedFault("site.yaml"))
 		finish()
 		env.write("site.yaml", ingress("a", "new.test"))
 		expectSnapshot(t, env.scan(), "Ingress default/a new.test @site.yaml:1")

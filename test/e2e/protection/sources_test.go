@@ -38,6 +38,10 @@ func (f folderSource) setting() string { return fmt.Sprintf("manifests: [%q]", f
 
 func (f folderSource) write(groups map[string][]document) {
 	for name, documents := range groups {
+		if len(documents) == 0 {
+			noError(f.t, os.RemoveAll(filepath.Join(f.dir, name+".yaml")))
+			continue
+		}
 		// Write outside the folder and rename, so that the daemon never reads half a file.
 		draft := filepath.Join(f.dir, "..", "draft")
 		noError(f.t, os.WriteFile(draft, []byte(joinDocuments(documents)), 0o600))
