@@ -18,6 +18,10 @@ type vipInput struct {
 	VIP string `path:"vip" doc:"Name or address of the VIP."`
 }
 
+type drainInput struct {
+	Force bool `query:"force" doc:"Hand the VIPs over even if all other hosts have a worse grade than this one."`
+}
+
 type moveInput struct {
 	vipInput
 	Body struct {
@@ -37,8 +41,8 @@ type levelInput struct {
 func (srv *apiServer) changeOperations() []api.Operation {
 	return []api.Operation{
 		api.Write("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.",
-			func(ctx context.Context, _ api.None) (vipclient.Done, error) {
-				return srv.sendVIPCommand(ctx, "drain", vipclient.Order{})
+			func(ctx context.Context, in drainInput) (vipclient.Done, error) {
+				return srv.sendVIPCommand(ctx, "drain", vipclient.Order{Force: in.Force})
 			}),
 		api.Write("undrain", "POST /undrain", "Let this host take VIPs again.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
 			return srv.sendVIPCommand(ctx, "undrain", vipclient.Order{})

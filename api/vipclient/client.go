@@ -15,10 +15,16 @@ import (
 // MoveTimeout is how long the VIP process waits for VIPs to reach another host after a move, release or drain command.
 const MoveTimeout = 10 * time.Second
 
+// SuccessorTimeout is how long a drain waits for a successor whose grade is as good as this host's. A host that has just restarted, or has
+// missed a change, catches up within that time.
+const SuccessorTimeout = 15 * time.Second
+
 // Order holds the arguments of a command: the VIP that it concerns, and the host to which a move sends it.
 type Order struct {
 	VIP  string `json:"vip,omitempty"`
 	Host string `json:"host,omitempty"`
+	// Force lets a drain hand VIPs to hosts with a worse grade.
+	Force bool `json:"force,omitempty"`
 }
 
 // Done is the response to a command. It has a Message on success, and an Error on failure.
@@ -54,11 +60,11 @@ func Command(ctx context.Context, p Paths, command string, o Order) (string, err
 		return "", fmt.Errorf("encode the request: %w", err)
 	}
 	var hookTime time.Duration
+	process := p.process()
 	if command == "drain" {
 		hookTime = extraDrainTimeout(ctx, p)
+		process.Timeout += SuccessorTimeout + hookTime
 	}
-	process := p.process()
-	process.Timeout += hookTime
 	done, err := socket.CallJSON[Done](ctx, process, socket.Request{Method: http.MethodPost, Path: "/v1/" + command, Body: body})
 	if refused, ok := errors.AsType[*socket.RefusedError](err); ok {
 		if json.Unmarshal(refused.Body, &done) != nil {
@@ -72,7 +78,7 @@ func Command(ctx context.Context, p Paths, command string, o Order) (string, err
 	// If the caller gives up during that wait, for example with Ctrl-C, the drain continues in the VIP process.
 	callerGaveUp := err != nil && ctx.Err() != nil
 	if hookTime > 0 && callerGaveUp {
-		return "", fmt.Errorf("%w yet: the drain is still waiting for vip.hook; 'headgate vip status' will show the result", ErrRefused)
+		return "", fmt.Errorf("%w yet: the drain may still be waiting for vip.hook; 'headgate vip status' will show the result", ErrRefused)
 	}
 	return done.Message, err
 }

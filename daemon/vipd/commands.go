@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"headgate/api/vipclient"
+	"headgate/internal/retry"
 	"headgate/internal/socket"
 	"headgate/internal/statefile"
 	"headgate/vip/election"
@@ -21,7 +22,13 @@ import (
 
 const maxCommandBytes = 4096
 
-func (p *Process) commandHandler(execute func(context.Context, vipclient.Order) (string, error)) http.HandlerFunc {
+type (
+	command func(context.Context, vipclient.Order) (message string, err error)
+	// A precondition changes nothing, so it may end when the client disconnects.
+	precondition func(context.Context, vipclient.Order) error
+)
+
+func (p *Process) commandHandler(execute command, preconditions ...precondition) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if p.speaker == nil { // Only a process with VIPs has a speaker, the state machine that moves them.
 			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{
@@ -37,6 +44,12 @@ func (p *Process) commandHandler(execute func(context.Context, vipclient.Order) 
 		// An exact match comes first, because the name of a VIP group may look like an address.
 		if ip, err := netip.ParseAddr(order.VIP); err == nil && findVIP(p.status(), order.VIP) == nil {
 			order.VIP = ip.Unmap().String()
+		}
+		for _, check := range preconditions {
+			if err := check(r.Context(), order); err != nil {
+				socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: err.Error()})
+				return
+			}
 		}
 		// Finish the command even if the client disconnects.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), vipclient.MoveTimeout)
@@ -94,6 +107,24 @@ func (p *Process) release(ctx context.Context, args vipclient.Order) (string, er
 		return args.VIP + " is released; no other host can serve it", nil
 	}
 	return fmt.Sprintf("%s is released; it is now on %s", args.VIP, strings.Join(v.ServingHosts(), ", ")), nil
+}
+
+// awaitFitSuccessors keeps a drain from handing VIPs to a host that serves old routes and allowlists.
+func (p *Process) awaitFitSuccessors(ctx context.Context, order vipclient.Order) error {
+	if order.Force {
+		return nil
+	}
+	const pollInterval = 100 * time.Millisecond
+	deadline := time.Now().Add(vipclient.SuccessorTimeout)
+	for {
+		err := p.speaker.CheckSuccessors(ctx)
+		if err == nil {
+			return nil
+		}
+		if time.Now().After(deadline) || !retry.Sleep(ctx, pollInterval) {
+			return fmt.Errorf("%w; nothing has changed: repair one of them, or run 'headgate drain --force' to hand the VIPs over anyway", err)
+		}
+	}
 }
 
 // A marker file (p.paths.Drained) keeps the host drained across restarts.

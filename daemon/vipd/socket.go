@@ -64,7 +64,7 @@ func (p *Process) handler() http.Handler {
 	})
 	mux.Handle("POST /v1/move", auditLog.Handler("moveVIP", p.commandHandler(p.move)))
 	mux.Handle("POST /v1/release", auditLog.Handler("releaseVIP", p.commandHandler(p.release)))
-	mux.Handle("POST /v1/drain", auditLog.Handler("drain", p.commandHandler(p.drain)))
+	mux.Handle("POST /v1/drain", auditLog.Handler("drain", p.commandHandler(p.drain, p.awaitFitSuccessors)))
 	mux.Handle("POST /v1/undrain", auditLog.Handler("undrain", p.commandHandler(p.undrain)))
 	mux.HandleFunc("GET "+vipclient.BGPPath, p.serveBGP)
 	mux.Handle("POST "+vipclient.BGPPath, p.commandHandler(p.reloadBGP))

@@ -51,7 +51,7 @@ func topKeywords() map[string]remark {
 		"static_ipaddress static_routes static_rules": {LeftOut, "left out: put static addresses, routes and rules into the host's network " +
 			"configuration"},
 		"track_file vrrp_track_file bfd_instance": {LeftOut, "left out: headgate tracks no files or BFD sessions; " +
-			"let your own check run 'headgate drain' and 'headgate undrain'"},
+			"let your own check run 'headgate drain --force' and 'headgate undrain'"},
 		"track_group":              {Note, "left out: this setting only applies to static addresses, which are not imported"},
 		"garp_group":               {Note, msgAnnouncements},
 		"interface_up_down_delays": {Differs, "left out: a VIP moves as soon as its link is down, and returns after vip.preemptDelay"},
@@ -145,7 +145,7 @@ func instanceKeywords() map[string]remark {
 		"vrf": {LeftOut, "left out: headgate does not support VRFs; " +
 			"the hosts must be able to reach each other outside a VRF"},
 		"track_file track_bfd": {LeftOut, "left out: headgate tracks no files or BFD sessions; " +
-			"let your own check run 'headgate drain' and 'headgate undrain'"},
+			"let your own check run 'headgate drain --force' and 'headgate undrain'"},
 		"virtual_routes virtual_rules": {LeftOut, msgUseNetworkConfig},
 		"promote_secondaries": {Note, "left out: if the kernel removes a VIP together with another address, " +
 			"headgate adds the VIP again"},

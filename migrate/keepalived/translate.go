@@ -150,14 +150,14 @@ func (t *translator) reportTrackedScripts(s *statement, blockTitle string) {
 				"and list them in vip.controlPlane.nodes; an edge host cannot be one of these nodes", script.title)
 		case !script.checksProxy:
 			t.findings.add(LeftOut, script.place, "%s: headgate runs no check scripts; run this one from a systemd timer, "+
-				"and call 'headgate drain' when it fails and 'headgate undrain' when it succeeds again", script.title)
+				"and call 'headgate drain --force' when it fails and 'headgate undrain' when it succeeds again", script.title)
 		case hasWeight:
 			t.findings.add(Differs, script.place,
 				"%s: headgate checks its proxy continuously (vip.proxyTimeout) and uses no weights; "+
 					"a host whose proxy is dead or hung gives up all VIPs", script.title)
 		default:
 			t.findings.add(Note, script.place, "%s: headgate checks its proxy continuously (vip.proxyTimeout); "+
-				"if the script also checks something else, make it call 'headgate drain' and 'headgate undrain'", script.title)
+				"if the script also checks something else, make it call 'headgate drain --force' and 'headgate undrain'", script.title)
 		}
 		if script.checksAPIServer || script.checksHAProxy {
 			t.findings.add(Differs, script.place,
@@ -195,7 +195,8 @@ func (t *translator) reportTrackedInterfaces(s *statement, blockTitle string, vi
 		switch {
 		case !vipInterfaces[name]:
 			t.findings.add(LeftOut, inner.place, "%s: track_interface %s: headgate watches only the interface that carries the VIP; "+
-				"if the host must stop serving when this other interface fails, call 'headgate drain' from a script", blockTitle, displayName(name))
+				"if the host must stop serving when this other interface fails, call 'headgate drain --force' from a script",
+				blockTitle, displayName(name))
 		case hasInlineWeight(inner):
 			t.findings.add(Differs, inner.place,
 				"%s: track_interface %s: the weight is left out; a host always gives up the VIPs of an interface whose link is down",

@@ -93,7 +93,9 @@ export interface Operations {
   drain: {
     method: "POST";
     path: "/drain";
-    query: {};
+    query: {
+      force?: boolean;
+    };
     body: undefined;
     response: ProcessDone;
   };

@@ -16,12 +16,16 @@ import (
 
 func newDrain() *cobra.Command {
 	wait := time.Minute
+	var order vipclient.Order
 	cmd := &cobra.Command{
 		Use:   "drain",
 		Short: "Move all VIPs away from this host, for maintenance",
 		Long: `drain moves all VIPs from this host to other hosts, and waits until they have taken over. No connection is refused. A
 drained host takes a VIP only if no other host can serve it. The host stays drained until you run 'headgate undrain'
 or reboot it, even if the VIP process restarts.
+
+If every host that could take a VIP has a worse grade than this one, for example because it serves an outdated state,
+drain waits up to 15 s for one to recover. It then fails and changes nothing, unless you pass --force.
 
 With vip.hook, drain also waits until the new owner's hook has moved the floating IPs. If that takes longer than
 vip.hookTimeout, drain fails, and this host takes the VIPs back and keeps serving.
@@ -40,7 +44,7 @@ are left.` + exitCodesOfVIPCommands,
 			if err != nil {
 				return err
 			}
-			if err := sendVIPCommand(cmd, c, "drain", vipclient.Order{}); err != nil {
+			if err := sendVIPCommand(cmd, c, "drain", order); err != nil {
 				return err
 			}
 			return awaitConnections(cmd, c, wait)
@@ -48,6 +52,7 @@ are left.` + exitCodesOfVIPCommands,
 	}
 	cli.AddConfigFlags(cmd, "runtime-dir")
 	cmd.Flags().DurationVar(&wait, "wait", wait, "`time` to wait until connections have ended; 0s does not wait")
+	cmd.Flags().BoolVar(&order.Force, "force", false, "hand the VIPs over even to a host with a worse grade")
 	return cmd
 }
 

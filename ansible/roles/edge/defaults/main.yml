@@ -48,3 +48,4 @@ edge_manifests: []
 edge_config: {}
 
 edge_wait_seconds: 120
+edge_drain_force: false

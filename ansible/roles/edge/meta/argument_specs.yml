@@ -199,6 +199,10 @@ argument_specs:
         description: For how long to wait until a host serves, or an address has moved.
         type: int
         default: 120
+      edge_drain_force:
+        description: Drain a host even if all other hosts have a worse grade, and so may serve outdated routes and allowlists.
+        type: bool
+        default: false
   drain:
     short_description: Move the shared addresses of the host to other hosts
     description: Ends when another host of the group says that it has each address; else the drain is taken back.

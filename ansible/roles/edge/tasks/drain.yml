@@ -21,7 +21,7 @@
 
     - name: Drain
       ansible.builtin.command:
-        argv: ["{{ edge_binary }}", drain, --config, "{{ edge_config_file }}"]
+        argv: "{{ [edge_binary, 'drain', '--config', edge_config_file] + (['--force'] if edge_drain_force | bool else []) }}"
       register: edge_drained
       changed_when: not (edge_vip.stdout | from_json).draining
 
@@ -32,8 +32,13 @@
       ansible.builtin.command:
         argv: ["{{ edge_binary }}", undrain, --config, "{{ edge_config_file }}"]
       changed_when: true
-      when: edge_drained is defined and edge_drained is not skipped and not (edge_vip.stdout | from_json).draining
+      when:
+        - edge_drained is defined and edge_drained is not skipped and not (edge_vip.stdout | from_json).draining
+        # A refused drain has changed nothing, and undrain would also end a 'headgate vip release'.
+        - "'drain --force' not in edge_drained.stderr | default('')"
 
     - name: Stop here
       ansible.builtin.fail:
-        msg: "{{ inventory_hostname }} keeps its addresses: {{ ansible_failed_result.msg | default('no other host took them') }}"
+        msg: >-
+          {{ inventory_hostname }} keeps its addresses:
+          {{ ansible_failed_result.stderr | default(ansible_failed_result.msg | default('no other host took them'), true) }}
