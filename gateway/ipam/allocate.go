@@ -25,6 +25,8 @@ type Config struct {
 	// ByHash picks an address by a hash of the object's name instead of taking the lowest free address. It lets hosts that share no Kubernetes
 	// status choose the same address independently.
 	ByHash bool `json:"ByHash"`
+	// InGroup is set if other hosts must arrive at the same addresses.
+	InGroup bool `json:"InGroup,omitempty"`
 	// MaxObjectsPerNamespace limits how many objects in a namespace get addresses. 0 means no limit.
 	MaxObjectsPerNamespace int `json:"PerNamespace"`
 }
@@ -158,6 +160,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		}
 		a.warnOfUnmetPreference(r)
 		a.warnOfOpenAddress(r)
+		a.warnOfCollision(r)
 		lease := Lease{Owner: r.Key(), Assigned: r.assigned, Served: r.assigned}
 		keepsRequested := r.previousLease.Requested && len(r.assigned) > 0 && slices.Equal(r.assigned, r.previousLease.Assigned)
 		lease.Requested = r.Addresses.Pool != "" || len(r.Addresses.Wanted) > 0 || r.hasPreferred() || keepsRequested

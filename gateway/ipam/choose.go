@@ -3,7 +3,6 @@ package ipam
 import (
 	"cmp"
 	"fmt"
-	"hash/crc32"
 	"iter"
 	"net/netip"
 	"slices"
@@ -162,19 +161,10 @@ func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.Service
 }
 
 func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
-	var searchStart uint64
-	// All edge hosts must give an object the same address. Normally they agree through the object's status in Kubernetes, and the search
-	// starts at the lowest address. There is no such status without a cluster (ByHash), or for an object from `headgate apply`. Each host
-	// then starts at a hash of the object's name, or of its sharing key if it has one.
-	hasNoSharedStatus := a.ByHash || req.Meta.Applied()
-	if hasNoSharedStatus {
-		hashInput := cmp.Or(req.Addresses.SharingKey, req.Key().String())
-		searchStart = uint64(crc32.ChecksumIEEE([]byte(hashInput)))
-	}
 	var exhaustedPoolNames []string
 	for _, pool := range pools {
-		if address := a.longestUnused(pool.addresses(family, searchStart)); address.IsValid() {
-			return pool.serviceAddress(address), nil
+		if address := a.longestUnused(pool.addresses(family, a.searchStart(req))); address.IsValid() {
+			return pool.serviceAddress(address), a.checkLateCollision(req, address)
 		}
 		exhaustedPoolNames = append(exhaustedPoolNames, pool.Name)
 	}

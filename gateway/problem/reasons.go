@@ -184,7 +184,8 @@ const (
 const (
 	// AllocationFailed: a load balancer cannot get the addresses that it asks for.
 	AllocationFailed Reason = "AllocationFailed"
-	// AddressConflict: an older object has the same address, and the two do not agree to share it.
+	// AddressConflict: an older object has the same address, and the two do not agree to share it. Without a cluster, it can also mean that
+	// two names lead to the same address.
 	AddressConflict Reason = "AddressConflict"
 	// AddressOutsidePools: an address stays in use, although its pool is gone or would no longer give it to the object.
 	AddressOutsidePools Reason = "AddressOutsidePools"

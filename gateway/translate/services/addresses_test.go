@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -231,6 +232,52 @@ func TestAllocationByHashIsStable(t *testing.T) {
 	c.options.Addresses.Pools = []ipam.Pool{pool("lan", "192.0.2.0/24")}
 	c.restart()
 	c.expectPrinted(c.build().Leases, fmt.Sprint(before))
+}
+
+// In a pool of four, the names p and r lead to the same address.
+func TestHostsDoNotSwapAddressesSilently(t *testing.T) {
+	newHost := func() *cluster {
+		c := newCluster(t, pool("lan", "192.0.2.0/30"))
+		c.options.Addresses.WaitsForStatus, c.options.Addresses.ByHash, c.options.Addresses.InGroup = false, true, true
+		c.restart()
+		return c
+	}
+	expect := func(c *cluster, wantServed int, wantProblem string) {
+		t.Helper()
+		for range 2 { // A restart changes nothing.
+			r := c.build()
+			problems := fmt.Sprint(r.Problems)
+			if len(r.Model.Streams) != wantServed || !strings.Contains(problems, wantProblem) || len(r.Problems) != min(len(wantProblem), 1) {
+				t.Fatalf("got %v with %s, want %d addresses with %q", r.Leases, problems, wantServed, wantProblem)
+			}
+			c.restart()
+		}
+	}
+	running := newHost()
+	running.applyLoadBalancer("p", "", "")
+	held := running.build().Leases[0].Served[0].Address.String()
+	running.applyLoadBalancer("r", "", "")
+	expect(running, 1, "its name leads to "+held+", which Service a/p has, so the edge hosts could disagree")
+
+	reinstalled := newHost()
+	reinstalled.applyLoadBalancer("p", "", "")
+	reinstalled.applyLoadBalancer("r", "", "")
+	expect(reinstalled, 2, "its name leads to "+held+", which Service a/p has, so another edge host may swap the two")
+
+	// Once the holder requests its address, all hosts pass over it.
+	for _, c := range []*cluster{running, reinstalled} {
+		c.applyLoadBalancer("p", "headgate.io/loadBalancerIPs: "+held, "")
+		expect(c, 2, "")
+	}
+	running.expectPrinted(running.build().Leases, fmt.Sprint(reinstalled.build().Leases))
+
+	single := newHost()
+	single.options.Addresses.InGroup = false
+	single.restart()
+	for i, name := range []string{"p", "r"} {
+		single.applyLoadBalancer(name, "", "")
+		expect(single, i+1, "")
+	}
 }
 
 // This property test makes random edits, and drops some status writes. Three things must always hold:

@@ -15,7 +15,7 @@ func withStreamOptions(c config.Config, options compose.Options) compose.Options
 		// (WaitsForStatus). If the objects come from files, each host derives the address from a hash of the Service's name (ByHash).
 		options.Addresses = ipam.Config{
 			MetalLBNamespace: lb.MetalLBNamespace, MaxObjectsPerNamespace: lb.PerNamespace,
-			WaitsForStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "",
+			WaitsForStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "", InGroup: c.InGroup(),
 		}
 		options.DirectReturn = lb.DirectReturn
 		for _, p := range lb.Pools {
