@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -132,6 +133,14 @@ func TestCanaries(t *testing.T) {
 		if uri := g.expectResponse("http://b.test/x", "200 new").Echo.URI; uri != "/main" {
 			t.Errorf("the canary got %s", uri)
 		}
+	})
+	// A cookie that only the canary sets would draw every client to it in the end, whatever its weight.
+	g.subtest("only the canary asks for sticky sessions", func(t *testing.T) {
+		g.apply(join(services, mainIngress("a"), canaryIngress("a", "new", "canary-by-header", "X", "affinity", "cookie")))
+		if cookie := g.expectResponse("http://a.test/", "200 new", "X: always").Header.Get("Set-Cookie"); cookie != "" {
+			t.Errorf("the canary sets the cookie %s", cookie)
+		}
+		g.expectContains(fmt.Sprint(g.Status(t).Problems), "session affinity on a canary has no effect")
 	})
 	for _, mode := range []string{"balanced", "persistent"} {
 		g.subtest("sticky sessions, "+mode, func(t *testing.T) {

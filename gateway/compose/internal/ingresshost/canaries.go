@@ -128,6 +128,10 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
+		if stickyCookieName(c.Path.Settings.Balancing) != "" && canaryFilter.Session == "" && !c.Version.Canary.IgnoreSessions {
+			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
+				"session affinity on a canary has no effect, and %s has none; move the annotation affinity there", main.Version.Key())))
+		}
 		// The access control annotations of a canary are ignored. The canary is still used, so warn if its requests pass no check at all.
 		if c.Version.Canary.HasAccessControl && main.isPublic() {
 			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
@@ -220,14 +224,16 @@ func (ib *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) 
 	return service, port
 }
 
-// canaryBalancing returns the canary's balancing settings, with the sticky cookie of the main path added. The cookie gets a mark that
-// identifies the canary, so that a session stays with it.
+// canaryBalancing returns the canary's balancing settings, with the session affinity of the main path in place of its own, as in
+// ingress-nginx. If only the canary were sticky, the other clients would be drawn again until all of them had reached it. The cookie gets
+// a mark that identifies the canary, so that a session stays with it.
 func canaryBalancing(c, main *candidate) *claim.Balancing {
 	b := *cmp.Or(c.Path.Settings.Balancing, &claim.Balancing{})
-	inherited := main.Path.Settings.Balancing
-	if stickyCookieName(inherited) != "" && !c.Version.Canary.IgnoreSessions {
-		b.Affinity = true
-		b.Cookie = inherited.Cookie
+	if !c.Version.Canary.IgnoreSessions {
+		b.Affinity, b.Cookie = false, model.Cookie{}
+		if inherited := main.Path.Settings.Balancing; stickyCookieName(inherited) != "" {
+			b.Affinity, b.Cookie = true, inherited.Cookie
+		}
 	}
 	if b.Affinity {
 		b.Cookie.Mark = core.HashOfTexts(c.Version.Key().String())[:markDigits]
