@@ -4,6 +4,9 @@ go 1.26.0
 
 toolchain go1.27.3
 
+// Some CAs in use have a negative serial number. OpenSSL accepts them, and RFC 5280 section 4.1.2.2 asks for that tolerance.
+godebug x509negativeserial=1
+
 ignore ./web/node_modules
 
 require (

@@ -10,6 +10,7 @@ import (
 	"encoding/pem"
 	"fmt"
 
+	"headgate/internal/lazyregexp"
 	"headgate/internal/textfile"
 )
 
@@ -73,8 +74,8 @@ func (r certListRules) parse(data []byte) ([]*x509.Certificate, error) {
 			return nil, fmt.Errorf("holds a PEM block %s; write only certificates there", textfile.Label(block))
 		case r.maxCount > 0 && len(list) == r.maxCount:
 			return nil, fmt.Errorf("holds more than %d certificates; write %s", r.maxCount, r.adviceIfTooLong)
-		case err != nil: // Do not include err, because it may quote the input.
-			return nil, fmt.Errorf("holds a certificate that cannot be read (number %d); check it with openssl x509", len(list)+1)
+		case err != nil:
+			return nil, fmt.Errorf("holds a certificate that cannot be read (number %d): %s", len(list)+1, ExplainParseError(err))
 		}
 		list = append(list, c)
 	}
@@ -82,6 +83,18 @@ func (r certListRules) parse(data []byte) ([]*x509.Certificate, error) {
 		return nil, fmt.Errorf("holds no PEM block CERTIFICATE; write %s", r.adviceIfEmpty)
 	}
 	return list, nil
+}
+
+// parseErrorCause matches the fixed words of an error of crypto/x509, up to the first text that may come from the input.
+var parseErrorCause = lazyregexp.New(`^x509: ([A-Za-z][A-Za-z0-9 -]*?)( ?[^A-Za-z0-9 -]|$)`)
+
+// ExplainParseError returns the cause and the fix for an error of x509.ParseCertificate. It does not quote the input, which may be a key.
+func ExplainParseError(err error) string {
+	cause := "malformed certificate"
+	if match := parseErrorCause.FindStringSubmatch(err.Error()); match != nil {
+		cause = match[1]
+	}
+	return cause + "; remove it, or replace it with a valid one"
 }
 
 func certificatesDER(list []*x509.Certificate) (raw [][]byte) {

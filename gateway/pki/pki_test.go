@@ -2,7 +2,10 @@ package pki
 
 import (
 	"bytes"
+	"crypto/x509"
 	"encoding/pem"
+	"math/big"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -78,6 +81,33 @@ func TestOtherBlocksDoNotHideAMistake(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+// editedCertificate returns a certificate in which the DER bytes old are replaced, and its key. No parser checks the signature.
+func editedCertificate(template *x509.Certificate, old, replacement string) (certificate, key []byte) {
+	issued := testcert.Sign(nil, nil, template)
+	der := bytes.Replace(issued.Certificate[0], []byte(old), []byte(replacement), 1)
+	return CertificatesPEM([][]byte{der}), testcert.KeyPEM(issued)
+}
+
+func TestANegativeSerialNumberIsAccepted(t *testing.T) {
+	template := &x509.Certificate{SerialNumber: big.NewInt(0x7f0102), DNSNames: []string{"a.test"}}
+	certificate, key := editedCertificate(template, "\x02\x03\x7f\x01\x02", "\x02\x03\x80\x01\x02")
+	if _, err := ParseCABundle(certificate); err != nil {
+		t.Errorf("as a CA: %v", err)
+	}
+	if pair, err := ParsePair(map[string][]byte{"tls.crt": certificate, "tls.key": key}); err != nil || pair.Leaf.SerialNumber.Sign() >= 0 {
+		t.Errorf("as a server certificate: got %v, want a negative serial number", err)
+	}
+}
+
+func TestAParseErrorNamesItsCauseButNoInput(t *testing.T) {
+	template := &x509.Certificate{URIs: []*url.URL{{Scheme: "https", Host: "hunter2.test"}}}
+	certificate, _ := editedCertificate(template, "hunter2.test", "hunter2 test")
+	const want = "ca.crt holds a certificate that cannot be read (number 1): cannot parse URI; remove it, or replace it with a valid one"
+	if _, err := ParseCABundle(certificate); err == nil || err.Error() != want {
+		t.Errorf("got %v, want %q", err, want)
 	}
 }
 

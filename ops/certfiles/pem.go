@@ -40,8 +40,8 @@ func (s *search) readPEM(source string, text []byte) error {
 		switch {
 		case block.Type == "CERTIFICATE":
 			c, err := x509.ParseCertificate(block.Bytes)
-			if err != nil { // Do not pass the error on, because it may quote the file.
-				return errors.New("it holds a certificate that cannot be read; check it with openssl x509")
+			if err != nil {
+				return errors.New("it holds a certificate that cannot be read: " + pki.ExplainParseError(err))
 			}
 			file.Chain = append(file.Chain, encoded...)
 			file.certificates = append(file.certificates, c)
