@@ -140,8 +140,10 @@ func TestExternalNamePointsToAClusterService(t *testing.T) {
 	// Each of these names could mean the Service u/two, or a server outside the cluster. It means the Service only if DNS reports that the
 	// name does not exist. The Ingress still asks for port 8080.
 	for _, name := range []string{"two.u.svc.k8s.example", "two.u"} {
+		putExternalName("t/alias", "two.u.svc")
+		w.expectEndpoints("it is certainly the Service", "10.244.0.3:8080")
 		putExternalName("t/alias", name)
-		w.expectEndpoints("before DNS has answered", "")
+		w.expectEndpoints("before DNS has answered, the pods of the other namespace are not kept", "")
 		w.setDNSResult(snapshot.Resolution{Name: name, Err: "time-out"})
 		w.expectEndpoints("DNS is down", "UnresolvedExternalName")
 		w.setDNSResult(snapshot.Resolution{Name: name, Err: "no such name", Unknown: true})
@@ -154,6 +156,26 @@ func TestExternalNamePointsToAClusterService(t *testing.T) {
 	putExternalName("t/alias", "two.u.svc")
 	w.Apply("Service u/two", "{metadata: {annotations: {cloud.google.com/backend-config: iap}}, spec: {ports: [{name: web, port: 8080}]}}")
 	w.expectEndpoints("another product protects it", "ClosedForProtection")
+}
+
+func TestAChangedExternalNameKeepsItsAddressesUntilDNSAnswers(t *testing.T) {
+	w := newCompatWorld(t)
+	rename := func(name string) { w.Spec("Service t/legacy", "type: ExternalName", "externalName: "+name) }
+	answer := func(name, address string) {
+		w.setDNSResult(snapshot.Resolution{Name: name, Addresses: []netip.Addr{netip.MustParseAddr(address)}})
+	}
+	w.putIngress("t/a", "h.test", "/", "legacy:80", "")
+	rename("blue.example.net")
+	answer("blue.example.net", "198.51.100.1")
+	w.expectEndpoints("the first name", "198.51.100.1:80")
+	rename("green.example.net")
+	w.expectEndpoints("the new name has no answer yet", "198.51.100.1:80")
+	answer("green.example.net", "198.51.100.2")
+	w.expectEndpoints("it is answered", "198.51.100.2:80")
+	rename("typo.example.net")
+	w.expectEndpoints("the next name has no answer yet", "198.51.100.2:80")
+	w.setDNSResult(snapshot.Resolution{Name: "typo.example.net", Err: "no such name", Unknown: true})
+	w.expectEndpoints("it has failed", "UnresolvedExternalName")
 }
 
 // expectTLS checks a host's TLS settings. For example, "t/cert redirect hsts" means that the host serves the Secret t/cert, redirects HTTP

@@ -28,6 +28,7 @@ type upstreamOutput struct {
 	// daemon probes them, to find out how they can be reached.
 	backends         []*reach.Backend
 	dnsNames         []string
+	external         externalTarget
 	followedServices []snapshot.Key // the Services to which ExternalName Services have led, whether or not they exist
 	requestedPeers   int            // the number of peers before the quota is applied
 }
@@ -79,6 +80,7 @@ func (st *Stage) dropUpstream(id model.UpstreamID, stored *upstreamOutput) {
 
 func (st *Stage) buildUpstream(id model.UpstreamID, stored *upstreamOutput) {
 	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(stored.ref), ref: stored.ref, id: id}
+	u.previousExternal = stored.external
 	u.followAliases()
 	// Later overrides win, so the route's own settings come after those of the ExternalName Services.
 	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{stored.overrides})
@@ -101,6 +103,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, stored *upstreamOutput) {
 	}
 	st.replaceBackends(stored, u.backends)
 	stored.dnsNames = u.dnsNames
+	stored.external = u.external
 	stored.followedServices = u.followedServices
 	for _, name := range stored.dnsNames {
 		st.upstreamsOfDNSName.Add(name, id)
@@ -143,6 +146,8 @@ type upstreamBuild struct {
 	viaClusterIP     bool         // traffic goes to the cluster IP, and the endpoints are only a fallback
 	hasExternalPeers bool         // some peers may be outside the cluster
 	dnsNames         []string
+	external         externalTarget
+	previousExternal externalTarget
 	followedServices []snapshot.Key
 	aliasSettings    []*claim.Balancing // annotations of the ExternalName Services ("aliases") that led here, the last alias first
 	problems         []problem.Problem

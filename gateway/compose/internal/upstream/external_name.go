@@ -117,6 +117,13 @@ func (u *upstreamBuild) externalPort() uint16 {
 	return u.ref.Port
 }
 
+// externalTarget is where an external name leads. It never holds the pods behind an alias, whose use depends on grants and on the headers
+// that the route removes.
+type externalTarget struct {
+	addresses []netip.Addr
+	port      uint16
+}
+
 func (u *upstreamBuild) addExternalNamePeers() {
 	u.hasExternalPeers = true
 	port := u.externalPort()
@@ -137,7 +144,9 @@ func (u *upstreamBuild) addExternalNamePeers() {
 	u.dnsNames = append(u.dnsNames, name)
 	resolution := u.Inputs.Resolutions[name]
 	if resolution == nil {
-		return // The daemon has not resolved the name yet.
+		// The daemon has not resolved the name yet. If the Service had another name before, its addresses bridge the gap.
+		u.addAllowedAddresses(u.previousExternal.addresses, u.previousExternal.port)
+		return
 	}
 	if resolution.Err != "" {
 		u.problems = append(u.problems, u.resolutionProblem(name, resolution.Err, resolution.Addresses))
@@ -162,6 +171,7 @@ func (u *upstreamBuild) resolutionProblem(name, dnsError string, lastGoodAddress
 }
 
 func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16) {
+	u.external = externalTarget{addresses, port}
 	refused := Refusals{}
 	for _, address := range addresses {
 		if !u.ref.acceptsFamily(address) {

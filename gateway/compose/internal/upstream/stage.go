@@ -28,6 +28,8 @@ type Stage struct {
 	// callerCountByService counts, for each Service, the virtual hosts whose filters call it, for example to authenticate clients.
 	callerCountByService map[snapshot.Key]int
 	Reachability         *reach.Table
+	// inheritedTargets lasts only until the first build, so that an upstream that appears later gets no outdated addresses.
+	inheritedTargets map[model.UpstreamID]externalTarget
 
 	serviceReader *annotations.Reader
 	// ServiceAnnotations holds the balancing settings that are in effect for each Service. If an edit makes a Service's annotations
@@ -66,10 +68,17 @@ func New(state *core.State) *Stage {
 // earlier builds, and cannot be rebuilt from the current objects.
 func (st *Stage) Inherit(from *Stage) {
 	st.lastGoodAnnotations = maps.Clone(from.lastGoodAnnotations)
+	st.inheritedTargets = map[model.UpstreamID]externalTarget{}
+	for id, out := range from.upstreams {
+		if len(out.external.addresses) > 0 {
+			st.inheritedTargets[id] = out.external
+		}
+	}
 }
 
 func (st *Stage) Build() {
 	st.rebuildDirty()
+	st.inheritedTargets = nil
 	st.enforcePeerQuota()
 
 	st.upstreamList = st.upstreamList.Patch(st.changedUpstreams)
@@ -92,7 +101,7 @@ func (st *Stage) Use(ref Ref, overrides *claim.Balancing) {
 	id := ref.ID()
 	out := st.upstreams[id]
 	if out == nil {
-		out = &upstreamOutput{ref: ref, overrides: overrides}
+		out = &upstreamOutput{ref: ref, overrides: overrides, external: st.inheritedTargets[id]}
 		st.upstreams[id] = out
 		st.upstreamsOfService.Add(ref.Service, id)
 		st.dirtyUpstreams[id] = struct{}{}
