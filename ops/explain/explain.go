@@ -4,6 +4,7 @@
 package explain
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -482,12 +483,7 @@ func (e *explainer) addCertificate() {
 		cert.ID = "default"
 	}
 	if e.Result != nil {
-		for _, known := range e.Result.Model.Certificates {
-			if len(known.Chain) > 0 && string(known.Chain[0]) == string(leaf.Raw) {
-				cert.ID = string(known.ID)
-				break
-			}
-		}
+		cert.ID = cmp.Or(string(e.findCertificate(leaf.Raw)), cert.ID)
 	}
 	e.Certificate = cert
 	if !cert.Fits {
@@ -496,6 +492,40 @@ func (e *explainer) addCertificate() {
 	if cert.Expired {
 		e.addHint("clients will reject the certificate: it expired on %s", cert.NotAfter.UTC().Format(time.DateOnly))
 	}
+}
+
+// Several Secrets may have the same leaf, such as copies of a wildcard certificate, so those that can serve the host come first.
+func (e *explainer) findCertificate(leafDER []byte) model.CertificateID {
+	var withLeaf []model.CertificateID
+	for _, known := range e.Result.Model.Certificates {
+		if len(known.Chain) > 0 && bytes.Equal(known.Chain[0], leafDER) {
+			withLeaf = append(withLeaf, known.ID)
+		}
+	}
+	for _, id := range slices.Concat(e.certificatesOfHost(), withLeaf) {
+		if slices.Contains(withLeaf, id) {
+			return id
+		}
+	}
+	return ""
+}
+
+func (e *explainer) certificatesOfHost() (ids []model.CertificateID) {
+	m := e.Result.Model
+	if host := e.modelHost(); host != nil {
+		ids = append(ids, host.Certificate)
+		if host.Listener != "" && m.Gateways != nil {
+			for _, listener := range m.Gateways.Listeners {
+				if listener.ID != host.Listener {
+					continue
+				}
+				for _, c := range listener.Certificates {
+					ids = append(ids, c.ID)
+				}
+			}
+		}
+	}
+	return append(ids, m.Settings.DefaultCertificateOf(model.ClassName(e.Class)))
 }
 
 func (e *explainer) addHint(format string, args ...any) {

@@ -162,6 +162,17 @@ func TestUnavailableProviderIsShownWithTheResult(t *testing.T) {
 	}
 }
 
+func TestTheHostsOwnCopyOfACertificateIsNamed(t *testing.T) {
+	state := testDaemonState()
+	m := state.Result.Model
+	m.Certificates = slices.Insert(m.Certificates, 0, &model.Certificate{ID: "blog/copy", Chain: [][]byte{[]byte("leaf")}})
+	c := goldenCases()[0] // a request over HTTPS for a host with the Secret shop/tls
+	got, err := Explain(t.Context(), c.query, &fakeProxy{result: c.probeResult, peers: c.peers}, state)
+	if err != nil || got.Certificate.ID != "shop/tls" {
+		t.Errorf("got %+v, %v, want the certificate shop/tls", got.Certificate, err)
+	}
+}
+
 // goldenCase is a request together with the proxy's result for it. The expected explanation is in testdata/<name>.json.
 type goldenCase struct {
 	name        string
