@@ -2,6 +2,7 @@ package claim
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"headgate/gateway/model"
@@ -49,11 +50,22 @@ func (l *Listener) SetTLS(entries []TLS) {
 }
 
 func (l *Listener) TLSForHost(host model.HostName) *TLS {
-	at, found := slices.BinarySearchFunc(l.entriesByHost, host, func(t hostEntry, h model.HostName) int { return cmp.Compare(t.host, h) })
-	if !found {
-		return nil
+	for first := range l.AllTLSForHost(host) {
+		return first
 	}
-	return &l.TLS[l.entriesByHost[at].index]
+	return nil
+}
+
+// AllTLSForHost yields the entries that list the host, in their original order.
+func (l *Listener) AllTLSForHost(host model.HostName) iter.Seq[*TLS] {
+	return func(yield func(*TLS) bool) {
+		at, _ := slices.BinarySearchFunc(l.entriesByHost, host, func(t hostEntry, h model.HostName) int { return cmp.Compare(t.host, h) })
+		for _, entry := range l.entriesByHost[at:] {
+			if entry.host != host || !yield(&l.TLS[entry.index]) {
+				return
+			}
+		}
+	}
 }
 
 // ClientCertificates asks the clients of a host for a certificate. See package clientcertificate.

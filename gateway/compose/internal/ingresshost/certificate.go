@@ -44,6 +44,7 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, certs.User
 		switch {
 		case winner.ingress == nil:
 			winner = c
+			ib.warnOfSecondSecret(winner)
 		case c.appliesExplicitly && c.secret() != winner.secret():
 			sectionField := c.ingress.Object.TLSFields(c.section.Index).Whole
 			ib.Problems = append(ib.Problems, c.ingress.Warning(sectionField, problem.HostConflict, fmt.Sprintf(
@@ -72,6 +73,20 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, certs.User
 		Object: problem.ObjectOf(winner.ingress.Kind, winner.ingress.Meta), Field: winner.ingress.Object.TLSFields(winner.section.Index).Secret,
 	}
 	return ib.certificateOf(winner), user, true
+}
+
+// Unlike a Gateway's listener, a host of an Ingress has one certificate, so it cannot offer both ECDSA and RSA.
+func (ib *ingressBuild) warnOfSecondSecret(winner tlsCandidate) {
+	for section := range winner.ingress.IngressTLS.AllTLSForHost(ib.Name) {
+		if section.Secret == "" || section.Secret == winner.section.Secret {
+			continue
+		}
+		fields := winner.ingress.Object.TLSFields
+		ib.Problems = append(ib.Problems, winner.ingress.Warning(fields(section.Index).Whole, problem.HostConflict, fmt.Sprintf(
+			"this Secret is not used for host %q, because %s lists the host first; "+
+				"remove the host here, or use a Gateway to offer both an ECDSA and an RSA certificate", ib.Name, fields(winner.section.Index).Whole)))
+		return
+	}
 }
 
 // One namespace must not replace a certificate that works for another namespace.
