@@ -29,6 +29,8 @@ type Options struct {
 	Class        string
 	Gateway      snapshot.Key
 	GatewayClass string
+	// TrustsForwardedHeaders is set if headgate.yaml lets a proxy in front report the client's scheme.
+	TrustsForwardedHeaders bool
 }
 
 // NoClass stands for the class of an Ingress that names none.

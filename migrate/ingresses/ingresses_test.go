@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -53,6 +54,27 @@ func specOf[T any](t *testing.T, o ingresses.Object) (spec T) {
 		t.Fatal(err)
 	}
 	return spec
+}
+
+func TestTheRedirectLoopBehindAProxyIsListed(t *testing.T) {
+	for _, c := range []struct{ redirects, trustsProxy, wantLost, wantNote bool }{
+		{redirects: true, trustsProxy: true, wantLost: true},
+		{redirects: true, wantNote: true},
+		{trustsProxy: true},
+	} {
+		in := newIngress(t, "web", "a.test", "/", "ssl-redirect", strconv.FormatBool(c.redirects))
+		m, err := ingresses.Translate(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{in}},
+			ingresses.Options{Gateway: snapshot.Key{Namespace: "edge", Name: "public"}, TrustsForwardedHeaders: c.trustsProxy})
+		if err != nil {
+			t.Fatal(err)
+		}
+		namesCure := func(list []string) bool {
+			return strings.Contains(fmt.Sprint(list), "make that proxy connect to port 443")
+		}
+		if namesCure(m.Lost) != c.wantLost || namesCure(m.Notes) != c.wantNote {
+			t.Errorf("%+v: got the losses %q and the notes %q", c, m.Lost, m.Notes)
+		}
+	}
 }
 
 func TestAnnotationsBecomePolicies(t *testing.T) {

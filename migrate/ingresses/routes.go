@@ -52,6 +52,7 @@ func (t *translation) addRoutes(h *host, httpsListener *framework.Listener) {
 		}
 		t.conversion.AddRoute(route)
 		if group.onlyHTTPS {
+			t.reportRedirectLoop()
 			t.conversion.AddRoute(&framework.Route{
 				Source: route.Source, Name: route.Name + "-to-https", Hostnames: hostnames,
 				On: []framework.Listener{framework.HTTP()}, Rules: group.redirects,
@@ -61,6 +62,17 @@ func (t *translation) addRoutes(h *host, httpsListener *framework.Listener) {
 	if h.passthrough != nil {
 		t.addPassthrough(h, hostnames)
 	}
+}
+
+// The redirect of an Ingress obeys a trusted X-Forwarded-Proto, but a route on the HTTP listener redirects every request. Without
+// TrustsForwardedHeaders, the setting may still be in a ConfigMap, or in a headgate.yaml that this command was not given.
+func (t *translation) reportRedirectLoop() {
+	list := &t.Notes
+	if t.TrustsForwardedHeaders {
+		list = &t.Lost
+	}
+	*list = append(*list, "the redirects to HTTPS ignore X-Forwarded-Proto, so they loop behind a proxy that terminates TLS and forwards "+
+		"to port 80; make that proxy connect to port 443")
 }
 
 func (t *translation) addPassthrough(h *host, hostnames []string) {

@@ -63,6 +63,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 		return err
 	}
 	f.Source = ingress.Source{AnnotationPrefix: c.AnnotationsPrefix, SSLRedirect: c.SSLRedirect}
+	f.TrustsForwardedHeaders = c.UseForwardedHeaders
 	f.Gateway, err = parseGateway(f.gateway)
 	if err != nil {
 		return cli.UsageError(err)
