@@ -173,7 +173,7 @@ func (m *migration) reportUnconvertedRoutes() {
 		}
 		return framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0
 	}
-	if slices.ContainsFunc(m.OfOtherControllers, belongsToIngressNginx) {
+	if !m.ProductServesIngressNginx && slices.ContainsFunc(m.OfOtherControllers, belongsToIngressNginx) {
 		m.addGeneralFinding(report.Alike,
 			"ingress-nginx", "headgate serves the Ingresses of ingress-nginx without conversion; run 'headgate migrate ingress-nginx' to check them")
 	}

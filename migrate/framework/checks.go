@@ -74,9 +74,9 @@ func (check *Check) appliesToGateway(g *Gateway) bool {
 	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(check.Ports, int(l.Port)) })
 }
 
-// requireReview adds a warning about the installation as a whole to the migration report. It does not affect the result of any route, but
+// RequireReview adds a warning about the installation as a whole to the migration report. It does not affect the result of any route, but
 // it changes the exit code of `headgate migrate`.
-func (c *Conversion) requireReview(at Field, format string, args ...any) {
+func (c *Conversion) RequireReview(at Field, format string, args ...any) {
 	added := &finding{field: at, level: report.Different, message: fmt.Sprintf(format, args...)}
 	if at.object != nil {
 		added.downgradeIfAccepted()
@@ -118,10 +118,10 @@ func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 	return sources
 }
 
-// deferGatewayWarning defers a call of requireReview until the Gateway is written to the output. In an in-place migration, headgate serves
+// deferGatewayWarning defers a call of RequireReview until the Gateway is written to the output. In an in-place migration, headgate serves
 // the original objects. The new Gateway may then not be written at all, and a warning about it would be misleading.
 func (c *Conversion) deferGatewayWarning(g *Gateway, at Field, format string, args ...any) {
-	g.warnings = append(g.warnings, func() { c.requireReview(at, format, args...) })
+	g.warnings = append(g.warnings, func() { c.RequireReview(at, format, args...) })
 }
 
 func (c *Conversion) reportGatewayWarnings() {

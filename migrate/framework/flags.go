@@ -73,7 +73,7 @@ func (s Setting) Namespaces() []string {
 func (c *Conversion) ListUnknown(at Field, settings Settings, harmless *lazyregexp.Regexp) {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), harmless.MatchString)
 	if len(names) > 0 {
-		c.requireReview(at, "these settings of %s are not converted, and may change which routes are served or who is admitted; "+
+		c.RequireReview(at, "these settings of %s are not converted, and may change which routes are served or who is admitted; "+
 			"check what each one does: %s", c.product.Name, strings.Join(names, ", "))
 	}
 }

@@ -67,7 +67,7 @@ func (c *Conversion) adoptGateways(textsBefore map[any]string) {
 		} else if len(g.routes) == 0 {
 			reportCopied(g.Source, why)
 		} else {
-			c.requireReview(g.Source.Field, "it is copied with all its routes, and not served in place, because %s", why)
+			c.RequireReview(g.Source.Field, "it is copied with all its routes, and not served in place, because %s", why)
 		}
 	}
 }

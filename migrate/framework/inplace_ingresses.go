@@ -42,7 +42,7 @@ func (c *Conversion) adoptClasses() {
 			continue
 		}
 		if why := p.whyAllAreCopied(); why != "" {
-			c.requireReview(installation.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.classNames[0], why)
+			c.RequireReview(installation.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.classNames[0], why)
 			continue
 		}
 		plans = append(plans, p)
@@ -55,7 +55,7 @@ func (c *Conversion) adoptClasses() {
 		p.copyReasons = p.findCopies(mode)
 		p.writeClass()
 		for _, risk := range p.installation.RisksInPlace {
-			c.requireReview(p.installation.From, "%s", risk)
+			c.RequireReview(p.installation.From, "%s", risk)
 		}
 		p.reportProtectedCatchAlls()
 	}
@@ -68,7 +68,7 @@ func (p *classPlan) reportProtectedCatchAlls() {
 	for _, r := range p.routes {
 		isCatchAll := r.IsHTTP() && len(r.Hostnames) == 0
 		if r.Installation == p.installation && isCatchAll && slices.ContainsFunc(r.Rules, r.ruleRestrictsAccess) {
-			p.requireReview(p.installation.From, "%s protects its paths on every host, but headgate does not apply it to an Ingress that "+
+			p.RequireReview(p.installation.From, "%s protects its paths on every host, but headgate does not apply it to an Ingress that "+
 				"is added later; attach a policy to the class instead, or protect such an Ingress itself", r.Source)
 		}
 	}

@@ -59,6 +59,8 @@ type Result struct {
 	Uncounted map[*Object]bool
 	// OfOtherControllers are the Ingresses and routes that none of the products serves.
 	OfOtherControllers []*Object
+	// ProductServesIngressNginx is set if one of the products stands in for ingress-nginx, and has reported what that means.
+	ProductServesIngressNginx bool
 	// HasAddresses is set if an original Gateway asks for an address.
 	HasAddresses bool
 	// PoolReason explains why the Gateways need an address pool, or is "".

@@ -2,6 +2,7 @@ package traefik
 
 import (
 	"cmp"
+	"fmt"
 	"path"
 	"slices"
 	"strconv"
@@ -356,9 +357,34 @@ func (t *translation) convertGlobalOptions(in *installation) {
 			}
 		}
 	}
+	t.reportIngressNginxProvider(in)
 	if !in.assumed {
 		t.reportUnconverted(in)
 	}
+}
+
+// With this provider, Traefik serves the Ingresses of ingress-nginx. They need no conversion, and so get none of Traefik's middlewares.
+func (t *translation) reportIngressNginxProvider(in *installation) {
+	const provider = "providers.kubernetesingressnginx"
+	enabled := cmp.Or(in.get(provider+".enabled").value, in.get(provider).value)
+	isOnByItsOptions := enabled == "" && len(in.childNames(provider)) > 0
+	if !strings.EqualFold(enabled, "true") && !isOnByItsOptions {
+		return
+	}
+	var middlewares []string
+	for _, e := range in.entryPoints {
+		if e.publicPort != 0 {
+			middlewares = append(middlewares, e.option("http.middlewares").list()...)
+		}
+	}
+	lost := ""
+	if len(middlewares) > 0 {
+		lost = fmt.Sprintf(". They lose the middlewares of the entry points (%s), so first give them the same access control, "+
+			"with annotations or an EdgePolicy", strings.Join(slices.Compact(slices.Sorted(slices.Values(middlewares))), ", "))
+	}
+	t.ProductServesIngressNginx = true
+	t.RequireReview(in.from, "Traefik also serves the Ingresses of ingress-nginx (kubernetesIngressNGINX), which are not converted. "+
+		"To serve them as they are, set takeOverIngressNginx in headgate.yaml, and check them with 'headgate lint'%s", lost)
 }
 
 // harmlessOption matches the options that affect neither routing nor access control.
