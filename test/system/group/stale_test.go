@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"headgate/api/admin"
@@ -56,4 +57,33 @@ func TestStaleHostGivesWay(t *testing.T) {
 
 	product.Must(t, os.Rename(staleHost.Path("away"), staleHost.Path("manifests")))
 	staleHost.Await(t, "it is current again", hasGrade(grade.Current))
+}
+
+// The standby's daemon is stopped, so it would serve outdated routes and allowlists.
+func TestADrainRefusesAStaleSuccessor(t *testing.T) {
+	l := newLab(t, 2)
+	owner, standby := l.hosts[0], l.hosts[1]
+	owner.Await(t, "it is current", func(s admin.Status) bool { return s.Grade.Grade == grade.Current })
+	l.MoveVIP(owner)
+	standby.Stop()
+	paths := vipclient.Paths{Socket: filepath.Join(owner.RuntimeDir, "vip", "vip.sock")}
+	product.Eventually(t, func() error {
+		s, err := vipclient.FetchStatus(t.Context(), paths)
+		if err == nil && s.Members[0].Grade.Grade != grade.Stale {
+			err = fmt.Errorf("the standby is %q", s.Members[0].Grade)
+		}
+		return err
+	})
+	out := owner.Output("drain", "--wait", "0s")
+	for _, want := range []string{standby.Name + " is stale", "nothing has changed", "headgate drain --force"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("drain does not say %q: %s", want, out)
+		}
+	}
+	if s, err := vipclient.FetchStatus(t.Context(), paths); err != nil || s.Draining || string(s.VIPs[0].Owner) != owner.Name {
+		t.Errorf("the refused drain has changed something: %+v, %v", s, err)
+	}
+	if out := owner.Output("drain", "--wait", "0s", "--force"); !strings.Contains(out, "this host owns no VIP") {
+		t.Errorf("the forced drain says: %s", out)
+	}
 }
