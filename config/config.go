@@ -111,8 +111,8 @@ type Config struct {
 	NoTLSRedirectLocations []string `mapstructure:"noTLSRedirectLocations" default:"/.well-known/acme-challenge" values:"list of path prefixes" show:"plain"`
 
 	// Return 400 for a request that could bypass access control through letter case or a trailing slash, such as /ADMIN when /admin is
-	// protected. Turn it on for servers that ignore these differences, such as Express and ASP.NET. A more specific rule that matches the
-	// trailing slash still receives the request.
+	// protected. Without this key, that applies only if both paths lead to the same Service. true also covers the other Services of a
+	// namespace, a missing slash, all snippets, rate limits and ModSecurity. Writing false turns the guard off.
 	GuardLoosePaths bool `mapstructure:"guardLoosePaths"`
 
 	HSTS        HSTS        `mapstructure:"hsts"`

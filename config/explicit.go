@@ -9,10 +9,11 @@ const (
 	ReadTimeoutKey      = "upstreams.readTimeout"
 	NextUpstreamKey     = "upstreams.nextUpstream"
 	RequestBufferingKey = "ingressDefaults.proxyRequestBuffering"
+	GuardLoosePathsKey  = "guardLoosePaths"
 )
 
 func keysWithExceptions() []string {
-	return []string{ReadTimeoutKey, NextUpstreamKey, RequestBufferingKey}
+	return []string{ReadTimeoutKey, NextUpstreamKey, RequestBufferingKey, GuardLoosePathsKey}
 }
 
 func (c Config) IsExplicitDefault(key string) bool { return slices.Contains(c.ExplicitDefaults, key) }

@@ -77,6 +77,8 @@ type Settings struct {
 	NoTLSRedirectPrefixes []string `json:"NoTLSRedirectPrefixes"`
 	// GuardLoosePaths keeps "/Admin" and "/admin/" from bypassing the checks of "/admin", for backends that treat these paths as equal.
 	GuardLoosePaths bool `json:"GuardLoosePaths,omitempty"`
+	// GuardSameService does that only between rules for the same Service. It has no effect beside GuardLoosePaths.
+	GuardSameService bool `json:"GuardSameService,omitempty"`
 	// DefaultCertificate is served for names without their own certificate. "" means a generated certificate.
 	DefaultCertificate CertificateID `json:"DefaultCertificate"`
 	Classes            Classes       `json:"Classes,omitempty"`

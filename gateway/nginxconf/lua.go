@@ -78,6 +78,8 @@ func (c conf) writeLuaSettings(w *writer, generation name) {
 	}
 	if c.settings.GuardLoosePaths {
 		w.lines("loose_paths = true,")
+	} else if c.settings.GuardSameService {
+		w.lines(`loose_paths = "same-service",`)
 	}
 	c.writeGlobalRuleSettings(w)
 	c.writeACMESettings(w)

@@ -54,6 +54,9 @@ func keysAndSections() (names []string) {
 
 // DefaultOf returns the default of a key as YAML.
 func DefaultOf(key string) string {
+	if key == config.GuardLoosePathsKey { // neither true nor false means the same as leaving it out
+		return "unset"
+	}
 	value := reflect.ValueOf(config.Default().Value(key))
 	if value.Kind() == reflect.Slice && value.Len() == 0 {
 		return "[]"

@@ -22,7 +22,7 @@ local _M = {
     ca_paths = "", -- where to find the system's CA certificates
     access_log = false,
     hsts = false,
-    loose_paths = false, -- whether access checks also cover paths that differ in case or a trailing slash
+    loose_paths = false, -- whether access checks also cover paths that differ in case or a trailing slash: true, or "same-service"
     http3 = false,
 
     -- These three switches enable rules that apply to all hostnames (route/global_rules.lua).

@@ -54,7 +54,6 @@ function _M.new(context, deps)
     local set = context.variables.set
     local read_path = context.variables.path
     local hsts = context.config.hsts
-    local guard_loose_paths = context.config.loose_paths -- if true, checks also cover paths that differ in case or a trailing slash
     local state = context.state
     local router = context.router
     local set_label = context.metrics and context.handover.set_label
@@ -63,6 +62,7 @@ function _M.new(context, deps)
     local forward = deps.backend.forward
     local run_checks_and_forward = deps.guarded
     local ambiguity = deps.ambiguity
+    local loose_screen = deps.loose_screen -- nil if checks do not cover paths that differ in case or a trailing slash
     local misdirected = deps.misdirected
     local trace = deps.trace
     local worker_config = { router = router, profiles = context.config.profiles }
@@ -149,10 +149,13 @@ function _M.new(context, deps)
     -- Record in host.has_login whether any path of this hostname has a login. If /admin has one, a browser sends the session cookie with
     -- requests for /public too. All requests to the host must then pass through guarded.lua, which hides the cookie from the backends.
     --
-    -- The next push may change the result, so host.login_stamp records the version for which it was computed.
-    local function update_has_login(host, config_version)
+    -- The next push may change that, and also host.loose_segments. So host.login_stamp records the version for which both were computed.
+    local function update_host(host, config_version)
         host.has_login = login_hosts.includes(deps.settings:get("global", config_version), host.name) or nil
         host.login_stamp = config_version
+        if loose_screen then
+            loose_screen.update(host)
+        end
     end
 
     local function serve(scheme)
@@ -179,7 +182,7 @@ function _M.new(context, deps)
             set("headgate_secure", "1")
         end
         if host.login_stamp ~= config_version then
-            update_has_login(host, config_version)
+            update_host(host, config_version)
         end
 
         -- is_plain_path is true if nginx did not need to decode or normalize the path, and it has no ";" or "\".
@@ -211,7 +214,7 @@ function _M.new(context, deps)
         local matched_by_wildcard = host.name ~= hostname
         local maybe_ambiguous = matched_by_wildcard and not is_plain_name(hostname)
         if not maybe_ambiguous then
-            local is_suspicious_path = not is_plain_path or guard_loose_paths
+            local is_suspicious_path = not is_plain_path or host.loose_segments and loose_screen.needs_search(host, route, path)
             -- Even a plain path can become dangerous on a route with a rewrite or filters (needs_captures). For example, a rewrite of
             -- "/files(.*)" to "/public/$1" would turn "/files.." into "/public/..".
             if not is_suspicious_path and route.needs_captures then

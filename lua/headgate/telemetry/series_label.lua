@@ -35,6 +35,16 @@ function _M.host_of(label)
     return label:sub(1, line_feed - 1)
 end
 
+--- Return the namespace of a route's object, and its Service as "namespace/name". Each is nil if the label has none.
+function _M.owner_of(label)
+    local namespace, service = label:match("^[^\n]*\n([^/\n]+)/[^\n]*\n([^\n]*)")
+    if not namespace or service == "" then
+        return namespace, nil
+    end
+    local is_in_other_namespace = find(service, "/", 1, true)
+    return namespace, is_in_other_namespace and service or namespace .. "/" .. service
+end
+
 function _M.upstream_of(label)
     if label:sub(1, #_M.UPSTREAM_LABEL_PREFIX) == _M.UPSTREAM_LABEL_PREFIX then
         return label:sub(#_M.UPSTREAM_LABEL_PREFIX + 1)

@@ -87,6 +87,7 @@ func Settings(c config.Config) model.Settings {
 		HTTPPort:              uint16(c.Publish.HTTPPort),
 		NoTLSRedirectPrefixes: c.NoTLSRedirectLocations,
 		GuardLoosePaths:       c.GuardLoosePaths,
+		GuardSameService:      !c.GuardLoosePaths && !c.IsExplicitDefault(config.GuardLoosePathsKey),
 		RequestMetrics:        c.Metrics.CountsRequests(),
 		Tracing:               c.Tracing.Sampling(),
 		ACME:                  c.ACME.Enabled(),

@@ -326,7 +326,6 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		"a.test /queues/%2F -> 200", "a.test /a;b/../c//%252e?/../admin -> 200", "a.test /admin/queues/%2F signed -> 200",
 		"a.test /admin/../staff signed -> 200",
 		"a.test /x/../admin signed -> 200", "closed.test /caf%C3%A9/a%20b -> 200", "mq.test /queues/%2F/..;/x signed -> 200",
-		"a.test /ADMIN -> 200", "a.test /Status/ -> 200",
 		"open.test /"+manyAmbiguousParts+" -> 200", "open.test /admin/../x -> 200",
 
 		// Restrictions in nginx snippets count as access control too.
@@ -383,6 +382,52 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	}
 	if e := f.runExplain("a.test", "/queues/%2F"); e.Sent == nil || e.Sent.URI != "/queues/%2F" {
 		t.Errorf("explain: %+v", e)
+	}
+}
+
+// Without guardLoosePaths, the gateway assumes that a backend may ignore letter case and a final slash, but spares ordinary sites.
+func TestDefaultGuardOfLoosePaths(t *testing.T) {
+	f := newPathFixture(t, 8430, limitZone)
+	f.addCommonHosts()
+	snippet := func(text string) string { return "nginx.ingress.kubernetes.io/configuration-snippet: '" + text + "'" }
+	const banBots = `if ($http_user_agent ~ bot) { return 403; } `
+	f.addIngress("slashes.test", "/", snippet(banBots+`if ($uri ~ "^(.+)/$") { return 302 $1; }`))
+	f.addIngress("slashes.test", "/admin", withPassword)
+	f.addIngress("regex.test", "/")
+	f.addIngress("regex.test", "/users/.*", withRegex, withPassword)
+	f.addIngress("limits.test", "/")
+	f.addIngress("limits.test", "/account", "nginx.ingress.kubernetes.io/limit-rps: '100'")
+	f.addIngress("limits.test", "/search", snippet(banBots+"limit_req zone=z burst=100 nodelay;"))
+	f.addIngress("limits.test", "=/docs", snippet(banBots+"return 301 /docs/;"))
+	f.addIngress("limits.test", "/office", snippet("allow 10.99.0.0/24; deny all;"))
+	f.addIngress("limits.test", "/members", snippet(banBots+`if ($cookie_user = "") { return 302 /login; }`))
+	f.addHTTPRoute("two.gw", "-> next", ruleWithAuth(`{path: {value: /admin}}`))
+	f.addHTTPRoute("*.wild.gw", ruleWithAuth(`{path: {value: /Admin}}`), "-> web")
+	f.addHTTPRoute("a.wild.gw", `{path: {value: /shop}} -> web`)
+	f.addHTTPRoute("capitals.gw", "-> web", ruleWithAuth(`{path: {type: RegularExpression, value: '/Reports/\d+'}}`))
+	long := strings.Repeat("Ab", 100)
+	lines := []string{
+		"a.test /ADMIN -> 400", "a.test /Admin;a/x -> 400", "a.test /Admin/" + long + " -> 400", "a.test /GONE -> 400",
+		"a.test /status -> 400", "a.test /Status/ -> 400", "a.test /admin -> 401", "a.test /admin/ signed -> 200",
+		"a.test /ADMIN/Help -> 200", "a.test /Other/ -> 200", "a.test / -> 200", "a.test /" + long + "/ -> 200",
+		"closed.test /healthz -> 200", "closed.gw /Items/7 -> 200", "closed.gw /HEALTHZ/ signed -> 200",
+		"a.gw /ADMIN/x -> 400", "a.gw /key/ -> 400", "a.gw /staff/x -> 400", "a.gw /projects/a/Admin/ -> 400", "a.gw /Other/ -> 200",
+		"a.wild.gw /admin -> 400", "a.wild.gw /Shop -> 200", "capitals.gw /reports/7 -> 400", "capitals.gw /reports -> 200",
+		"limits.test /OFFICE -> 400", "limits.test /Members -> 400", "slashes.test /ADMIN -> 400",
+		// Another Service has other pages.
+		"two.gw /ADMIN -> 200",
+		// No slash is added.
+		"regex.test /users -> 200", "regex.test /USERS/7 -> 401", "a.gw /admin -> 200",
+		// The route's own snippet, limits and permanent redirects do not count.
+		"slashes.test / -> 200", "slashes.test /Cart -> 200", "slashes.test /cart/ -> 302", "snippet.test /PRIVATE/x -> 200",
+		"limits.test /Account/Login -> 200", "limits.test /Search -> 200", "limits.test /docs -> 301", "limits.test /docs/ -> 200",
+	}
+	f.applyAndExpect(lines...)
+	for _, line := range lines {
+		words := strings.Fields(line)
+		if e := f.runExplain(words[0], words[1]); words[2] != "signed" && (e.Reason == explain.Ambiguous) != strings.HasSuffix(line, "400") {
+			t.Errorf("%s: explain says %d %s", line, e.Status, e.Why)
+		}
 	}
 }
 

@@ -130,7 +130,13 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 	// A backend may read the path differently from nginx, so route the request again for each reading. No reading may lead to a rule whose
 	// access control refuses the request. A rule that only redirects is harmless.
 	req.host = normalizeHost(a.host)
-	for _, backendReading := range s.readings() {
+	readings := strictReadings()
+	for _, loose := range looseReadings {
+		if s.guardsLooseReading(req, a, loose.normalize(a.target)) {
+			readings = append(readings, loose)
+		}
+	}
+	for _, backendReading := range readings {
 		path := backendReading.normalize(a.target)
 		onlyRemovesTrailingSlash := path+"/" == a.target
 		if onlyRemovesTrailingSlash && slices.ContainsFunc(s.possibleWinners(req, path), func(c choice) bool { return c.match == prefix }) {
@@ -145,6 +151,24 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 		}
 	}
 	return ""
+}
+
+// guardsLooseReading reports whether the checks of the rule for loosePath must hold for an arrival. They must if that rule leads to the
+// Service that has got the request. With guardLoosePaths, they also must if both rules are in one namespace.
+func (s scene) guardsLooseReading(req request, a arrival, loosePath string) bool {
+	serving := s.possibleWinners(req, nginxReading.normalize(a.target))
+	isUnguarded := func(protected choice) bool {
+		if protected.object == nil {
+			return true
+		}
+		inOtherNamespace := slices.ContainsFunc(serving, func(c choice) bool { return c.object == nil || c.namespace != protected.namespace })
+		// Another namespace's rule counts only while it is granted the Service, and really serves it.
+		if inOtherNamespace && (!s.isValid(protected.object) || protected.crossesNamespaces(protected.rule)) {
+			return true
+		}
+		return !slices.Contains(protected.backends, a.service) && (!s.guardsLoosePaths || inOtherNamespace)
+	}
+	return !slices.ContainsFunc(s.possibleWinners(req, loosePath), isUnguarded)
 }
 
 // servedByOptedOutIngress reports whether the request was allowed to skip the check `missed`. That is possible only for globalAuth, the

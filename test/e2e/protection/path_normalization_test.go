@@ -18,10 +18,15 @@ type reading struct {
 // nginxReading is the normalization by which the gateway itself routes.
 var nginxReading = reading{"nginx", func(p string) string { return withoutDots(mergeSlashes(decode(p))) }}
 
-// With guardsLoosePaths, the readings include backends that ignore letter case or a trailing slash. If a backend does not treat an encoded
-// slash as a separator, its model leaves it as %2F.
-func (s settings) readings() []reading {
-	all := []reading{
+// looseReadings ignore letter case or a trailing slash. The gateway guards against them only between some rules: see guardsLooseReading.
+var looseReadings = []reading{
+	{"Express, without letter case", strings.ToLower},
+	{"Express, without the trailing slash", func(p string) string { return strings.TrimSuffix(p, "/") }},
+}
+
+// If a backend does not treat an encoded slash as a separator, its model leaves it as %2F.
+func strictReadings() []reading {
+	return []reading{
 		nginxReading,
 		// ServeMux redirects paths with dot segments or double slashes, and decodes the others segment by segment.
 		{"Go's ServeMux", func(p string) string { return ifElse(p == withoutDots(mergeSlashes(p)), decodeSegments(p), "") }},
@@ -32,11 +37,6 @@ func (s settings) readings() []reading {
 		{"IIS", func(p string) string { return withoutDots(mergeSlashes(withoutBackslashes(decode(p)))) }},
 		{"a server behind a proxy that decodes", func(p string) string { return nginxReading.normalize(decode(p)) }},
 	}
-	if s.guardsLoosePaths {
-		all = append(all, reading{"Express, without letter case", strings.ToLower},
-			reading{"Express, without the trailing slash", func(p string) string { return strings.TrimSuffix(p, "/") }})
-	}
-	return all
 }
 
 // allNormalizations returns every path that any sequence of normalization steps can produce from target. The gateway is only required
@@ -51,11 +51,12 @@ func (s settings) allNormalizations(target string) []string {
 		},
 		func(p string) string { return truncatedSuffix.ReplaceAllString(p, "") },
 		func(p string) string { return authority.ReplaceAllString(p, "/") },
+		strings.ToLower,
+		func(p string) string { return ifElse(p == "/", p, strings.TrimSuffix(p, "/")) },
 	}
 	if s.guardsLoosePaths {
-		removeTrailingSlash := func(p string) string { return ifElse(p == "/", p, strings.TrimSuffix(p, "/")) }
 		addTrailingSlash := func(p string) string { return ifElse(p == "", p, strings.TrimSuffix(p, "/")+"/") }
-		steps = append(steps, strings.ToLower, removeTrailingSlash, addTrailingSlash)
+		steps = append(steps, addTrailingSlash)
 	}
 	paths := []string{target}
 	for i := 0; i < len(paths); i++ {

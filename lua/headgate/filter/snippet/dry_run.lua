@@ -14,6 +14,7 @@ local _M = {}
 
 local EMPTY = {}
 local NAMESPACE = 2
+local MOVED_PERMANENTLY, PERMANENT_REDIRECT = 301, 308
 
 -- Replacements for the methods of a request. A method returns true to stop the snippet.
 local function noop() end
@@ -22,6 +23,12 @@ local function set_path(trial, path) trial.path = path end
 
 local function mark_refused(trial)
     trial.refused = true
+    return true
+end
+
+-- A redirect may lead to a login. A permanent one does not, because browsers would remember it.
+local function mark_refused_if_temporary(trial, _, status)
+    trial.refused = status ~= MOVED_PERMANENTLY and status ~= PERMANENT_REDIRECT
     return true
 end
 
@@ -54,7 +61,7 @@ end
 local function replace_methods(trial)
     trial.answer = mark_refused
     trial.respond = mark_refused
-    trial.redirect = mark_refused
+    trial.redirect = trial.only_access and mark_refused_if_temporary or mark_refused
     trial.fail = mark_refused
     -- restart would route the request again. That stops the snippet, as a response does, but it is not a refusal.
     trial.restart = return_true
@@ -132,6 +139,9 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
     end
     original_headers.begin(trial, conf.program, has_trusted_proxies)
     local stopped_early = run_program(conf, trial) or access.check(conf, trial)
+    if trial.only_access then -- limits and rewrites do not count
+        return trial.refused == true
+    end
 
     -- The dry run may have met a limit or a rewrite. Whether the real request evades that limit or rewrite is known only after the snippet
     -- has run for the real request too. So record the results in `real`, for evades_rewrite_or_limit.

@@ -19,6 +19,7 @@ local h2c = require "headgate.listener.h2c"
 local handover = require "headgate.route.handover"
 local last_request = require "headgate.listener.last_request"
 local limited = require "headgate.route.limited"
+local loose_screen = require "headgate.route.protection.loose_screen"
 local overload = require "headgate.init.parts.overload"
 local passthrough = require "headgate.listener.passthrough"
 local quic_stream = require "headgate.ffi.quic_stream"
@@ -82,10 +83,8 @@ local function new_route_handler(deps)
         }),
         headers = { remove_forged = remove_forged_headers, find = headers.find, set_request_id = request_ids.set },
     }
-    local ambiguity_check = ambiguity.new({
-        router = deps.unrecorded_router or deps.router, -- `headgate explain` must not record this check's lookups
-        filters = filters, loose = config.loose_paths,
-    })
+    local unrecorded_router = deps.unrecorded_router or deps.router -- `headgate explain` must not record the lookups of other readings
+    local ambiguity_check = ambiguity.new({ router = unrecorded_router, filters = filters, loose = config.loose_paths })
     local backend_selector = backend.new(context, {
         upstreams = deps.upstreams, random = math.random, peers = deps.peers, bodies = deps.body_space,
         rewrite_target = rewrite_target.new({
@@ -99,6 +98,7 @@ local function new_route_handler(deps)
     local serve_request = request.new(context, {
         backend = backend_selector, guarded = guarded_routes, ambiguity = ambiguity_check,
         settings = settings, report = worker_report, hang_up = deps.on_no_listener, trace = deps.begin_trace,
+        loose_screen = config.loose_paths and loose_screen.new(unrecorded_router, config.loose_paths),
         misdirected = config.passthrough and passthrough.misdirected,
     })
     return regex_budget.timed(global_rules.around(serve_request, global_rule_deps, deps.on_global_rejection))

@@ -21,6 +21,7 @@ local format, gsub, ipairs, pairs = string.format, string.gsub, ipairs, pairs
 local _M = {}
 
 local NONE = {}
+local SAME_SERVICE = loose.SAME_SERVICE
 -- No rule's path contains this byte. So only a rule for all paths, such as the prefix "/", matches UNLISTED_PATH.
 local UNUSED_BYTE = "\1"
 local UNLISTED_PATH = "/" .. UNUSED_BYTE
@@ -52,6 +53,11 @@ local function is_ingress_redirect(rule)
     return steps and steps.redirect and steps.redirect.to
 end
 
+local function has_same_snippet(a, b)
+    local snippet_a, snippet_b = (a.steps or NONE).rules, (b.steps or NONE).rules
+    return snippet_a and snippet_b and snippet_a.id == snippet_b.id
+end
+
 local function describe_rejection(reading, route)
     local source = route.source or route.made_by
     local name = reading.name or reading.host.name
@@ -65,7 +71,7 @@ end
 
 function _M.new(deps)
     local router = deps.router
-    local find_loose_rules = deps.loose and loose.new(router)
+    local find_loose_matches = deps.loose and loose.new(router, deps.loose)
     local self = {}
 
     local function has_stricter_path(host, route)
@@ -95,10 +101,16 @@ function _M.new(deps)
         if deny_prefix_route then
             return deny_prefix_route
         end
+        -- The narrow guard runs a snippet only on the path as its rule spells it, and never the request's own snippet. Run loosely, one
+        -- that redirects "/a/" to "/a" would reject "/a".
+        local is_narrow = reading.loose == SAME_SERVICE
+        if is_narrow and has_same_snippet(route, r.route) then
+            return nil
+        end
         local refused = route.steps and deps.filters.refuses({
-            host = reading.host, route = route, path = reading.path, captures = captures,
+            host = reading.host, route = route, path = is_narrow and reading.respelled_path or reading.path, captures = captures,
             listener = r.listener, stamp = r.stamp, phase = r.phase,
-            real_request = r, loose = reading.loose,
+            real_request = r, loose = reading.loose == true, only_access = is_narrow,
         })
         return refused and route
     end
@@ -112,9 +124,11 @@ function _M.new(deps)
             -- The checks are compared only for another rule than that of the real request. The routes of the request's own rule may have
             -- different checks too, but the traffic split could have sent the request to any of them anyway.
             local is_other_rule = rule ~= r.matched_rule
-            if route.unavailable == true then
+            if reading.loose and not loose.concerns(route, r.route, reading.loose) then
+                has_open_route = has_open_route or route.unavailable ~= true
+            elseif route.unavailable == true then
                 closed_route = route
-            elseif is_other_rule and not checks.includes(passed_checks, required_checks) then
+            elseif is_other_rule and not checks.includes(passed_checks, required_checks, reading.loose == SAME_SERVICE) then
                 return route
             else
                 local denying_route = checks.has_deny_rules(required_checks) and find_denying_route(r, route, reading, rule.captures)
@@ -132,11 +146,11 @@ function _M.new(deps)
     -- because the request must pass that rule's checks anyway.
     local function examine_reading(r, reading, is_routed_path)
         local rule, err = router:rule(reading.host, reading.path)
-        local loose_rules = NONE
-        if find_loose_rules then
-            loose_rules = find_loose_rules(reading.host, reading.path, rule)
+        local loose_matches = NONE
+        if find_loose_matches then
+            loose_matches = find_loose_matches(reading.host, reading.path, rule)
         end
-        if err or not loose_rules then
+        if err or not loose_matches then
             return CANNOT_EXAMINE_REASON
         end
         local blocking_route = rule and not is_routed_path and find_blocking_route(r, rule, reading)
@@ -152,9 +166,10 @@ function _M.new(deps)
             blocking_route = fallback_rule and find_blocking_route(r, fallback_rule, reading)
         end
         -- From here on, the flag makes deny rules ignore letter case and a trailing slash too.
-        reading.loose = true
-        for _, loose_rule in ipairs(loose_rules) do
-            blocking_route = blocking_route or find_blocking_route(r, loose_rule, reading)
+        reading.loose = deps.loose
+        for _, match in ipairs(loose_matches) do
+            reading.respelled_path = match.path
+            blocking_route = blocking_route or find_blocking_route(r, match.rule, reading)
         end
         return blocking_route and describe_rejection(reading, blocking_route)
     end

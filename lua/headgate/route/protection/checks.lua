@@ -154,9 +154,13 @@ function _M.has_deny_rules(set)
     return set[HAS_DENY_RULES] == true
 end
 
-function _M.includes(passed, required)
+-- These filters restrict how a client may use a path, but not who may use it.
+local LIMITS_AND_FIREWALL = { limits = true, policy_limits = true, inspection = true }
+
+--- @tparam boolean|nil only_access if true, a rate limit or ModSecurity need not have been passed
+function _M.includes(passed, required, only_access)
     for check in pairs(required) do
-        if not passed[check] and check ~= HAS_DENY_RULES then
+        if not passed[check] and check ~= HAS_DENY_RULES and not (only_access and LIMITS_AND_FIREWALL[check:match("^%S*")]) then
             return false
         end
     end

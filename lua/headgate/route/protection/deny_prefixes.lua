@@ -8,7 +8,6 @@
 local conditions = require "headgate.route.matching.conditions"
 local matches_path = require("headgate.route.matching").covers
 local loose = require "headgate.route.protection.loose"
-local toggle_trailing_slash = require("headgate.http.text").toggle_trailing_slash
 local rewrite = require "headgate.http.rewrite"
 
 local byte, lower, sub = string.byte, string.lower, string.sub
@@ -62,13 +61,13 @@ local function port_of(get)
     return tonumber(get(variable) or "")
 end
 
-local function matches_loosely(matcher, rule, path)
+local function matches_loosely(matcher, rule, path, guard)
     local caseless = {
         type = rule.type, meets_conditions = rule.meets_conditions,
         path = rule.type == "regex" and loose.caseless(rule.path) or lower(rule.path),
     }
-    return matches(matcher, caseless, lower(path))
-        or matches(matcher, caseless, toggle_trailing_slash(lower(path)))
+    local toggled = loose.toggled(lower(path), guard)
+    return matches(matcher, caseless, lower(path)) or toggled and matches(matcher, caseless, toggled)
 end
 
 local function matches_hostname(wanted, name)
@@ -94,11 +93,11 @@ local function applies(matcher, deny_prefix, path, reading)
             return false
         end
     end
-    if not matches_in_reading(matcher, deny_prefix, path) then
+    if not matches_in_reading(matcher, deny_prefix, path, reading.loose) then
         return false
     end
     for _, exception in ipairs(deny_prefix.except) do
-        if matches_in_reading(matcher, exception, path) then
+        if matches_in_reading(matcher, exception, path, reading.loose) then
             return false
         end
     end
@@ -107,7 +106,7 @@ end
 
 --- Return a rejecting route if a deny prefix matches the current request, or if a regex fails (fail closed).
 -- @tparam table|nil reading set to test the URL as a backend might interpret it, instead of as nginx does. reading.name then replaces
---   the request's hostname, and reading.loose says to ignore letter case and a trailing slash.
+--   the request's hostname, and reading.loose is the guard (see loose.lua) by which to ignore letter case and a trailing slash.
 function _M.find(matcher, route, path, reading)
     -- The matcher is reused, and caches a header, the parsed query and a regex error.
     matcher.cached_variable, matcher.query, matcher.failure = false, false, false

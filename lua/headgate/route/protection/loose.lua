@@ -1,15 +1,19 @@
 --- Finds the rules that match a path "loosely", which means ignoring letter case and a trailing slash. Frameworks such as Express route
--- that way, so a request for "/Admin/" could bypass the checks of "/admin". With the setting guardLoosePaths, the proxy therefore also
--- considers the checks of the rules that this file finds.
+-- that way, so a request for "/Admin/" could bypass the checks of "/admin". The proxy therefore also considers the checks of the rules that
+-- this file finds. The setting guardLoosePaths chooses between two guards, which docs/design/data-plane.md compares: true is the wide one,
+-- and SAME_SERVICE is the narrow default.
 --
 -- The router's indexes are case-sensitive. So we first respell the path in the letter case of the host's rules ("/ADMIN/x" becomes
 -- "/admin/x"), and then let the router match each spelling.
+local series_label = require "headgate.telemetry.series_label"
 local toggle_trailing_slash = require("headgate.http.text").toggle_trailing_slash
 
 local byte, gsub, lower, sub = string.byte, string.gsub, string.lower, string.sub
 local ipairs, pairs = ipairs, pairs
 
 local _M = {}
+
+_M.SAME_SERVICE = "same-service"
 
 local NONE = {}
 local SLASH = byte("/")
@@ -84,9 +88,34 @@ local function ignoring_case(run)
     end
 end
 
---- @treturn function find(host, path, strict_rule) returns the list of loosely matching rules, or nil if a regex fails.
---   strict_rule is the rule that matches the path as the client sent it.
-function _M.new(router)
+--- Return the path with its trailing slash added or removed, or nil if the guard does not read the path that way. The narrow guard adds
+-- none, because a protected "/users/.*" would then close the public "/users".
+function _M.toggled(path, guard)
+    local toggled = toggle_trailing_slash(path)
+    return (guard ~= _M.SAME_SERVICE or #toggled < #path) and toggled or nil
+end
+
+-- The routes of `headgate explain` have their source instead of a label.
+local function owner_of(route)
+    return series_label.owner_of(route.label or series_label.label("", route.source))
+end
+
+--- Report whether the checks of a loosely matching route concern the requests of `serving_route`.
+function _M.concerns(route, serving_route, guard)
+    local namespace, service = owner_of(route)
+    local serving_namespace, serving_service = owner_of(serving_route)
+    local is_same_service = service ~= nil and service == serving_service
+    if namespace ~= serving_namespace then
+        -- Anybody can name a Service. Only a route that has got its backend was also granted that Service.
+        return is_same_service and (route.backend or route.backends) ~= nil
+    end
+    local may_be_same_service = route.unavailable == true and not service and serving_service ~= nil -- an invalid rule may name none
+    return guard ~= _M.SAME_SERVICE or is_same_service or may_be_same_service
+end
+
+--- @treturn function find(host, path, strict_rule) returns a list of loose matches, or nil if a regex fails. A match has the fields `rule`
+--   and `path`, which is spelled as in that rule. strict_rule is the rule that matches the path as the client sent it.
+function _M.new(router, guard)
     local re_find = ignoring_case(router.re_find)
     local caseless_router = router:with_regexes(re_find, ignoring_case(router.re_match))
 
@@ -122,8 +151,8 @@ function _M.new(router)
     end
 
     return function(host, path, strict_rule)
-        local rules = {}
-        for _, path_variant in ipairs({ path, toggle_trailing_slash(path) }) do
+        local matches = {}
+        for _, path_variant in ipairs({ path, _M.toggled(path, guard) }) do
             for _, spelled in ipairs(spellings(host, path_variant)) do
                 local rule, err = caseless_router:rule(host, spelled)
                 if err then
@@ -131,11 +160,11 @@ function _M.new(router)
                 end
                 local is_toggled = path_variant ~= path
                 if rule and (not is_toggled or matches_only_toggled(rule, path, strict_rule)) then
-                    rules[#rules + 1] = rule
+                    matches[#matches + 1] = { rule = rule, path = spelled }
                 end
             end
         end
-        return rules
+        return matches
     end
 end
 
