@@ -605,7 +605,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       host:
-                        description: "A hostname, or a wildcard such as *.example.com for all names below it. The most specific entry counts. Required."
+                        description: "A hostname, a wildcard such as *.example.com for all names below it, or * for all names. The most specific entry counts. Required."
                         type: string
                         nullable: true
                       paths:

@@ -17,10 +17,13 @@ const (
 	maxNamespaces     = 256
 )
 
+// allHosts is the host of an entry that covers every name without a more specific entry.
+const allHosts = "*"
+
 // Delegation is an entry of an EdgePolicy's spec.delegate. It lets teams share a hostname by saying which namespaces may serve which
 // paths. After parsing, the keys of Paths have no trailing slash, so the root is "".
 type Delegation struct {
-	Host  string              `json:"host" required:"true" doc:"A hostname, or a wildcard such as *.example.com for all names below it. The most specific entry counts."`
+	Host  string              `json:"host" required:"true" doc:"A hostname, a wildcard such as *.example.com for all names below it, or * for all names. The most specific entry counts."`
 	Paths map[string][]string `json:"paths" required:"true" doc:"Maps each path prefix to the namespaces that may serve it, such as /blog: [blog, team-*]. The longest matching prefix applies. The policy's own namespace may serve all paths, and is the only one that may serve paths that match no prefix."`
 }
 
@@ -48,7 +51,9 @@ func readDelegations(block *filter.Block, list []Delegation) {
 	for i := range list {
 		d := &list[i]
 		entry := block.At(".delegate[%d]", i)
-		d.Host = readHost(entry, d.Host)
+		if d.Host != allHosts {
+			d.Host = readHost(entry, d.Host)
+		}
 		if slices.ContainsFunc(list[:i], func(other Delegation) bool { return other.Host == d.Host }) {
 			entry.Refuse(".host", "an earlier entry has the host %s; write all its paths in one entry", problem.Quote(d.Host))
 		}
@@ -87,6 +92,29 @@ func (p *Policy) Delegations(host model.HostName) (found []*Delegation) {
 		found = append(found, mostSpecific)
 	}
 	return found
+}
+
+// HostsWithheldFrom returns the hostnames of which the namespace does not own all paths, or nil if there are none.
+func (p *Policy) HostsWithheldFrom(namespace string) model.ForeignHosts {
+	foreign := model.ForeignHosts{}
+	var withheld []string
+	for i := range p.Delegate {
+		d := &p.Delegate[i]
+		if d.ForbiddenPath(namespace, WholeHost()) != "" {
+			foreign[cmp.Or(d.Host, allHosts)] = true
+			withheld = append(withheld, d.Host)
+		}
+	}
+	if withheld == nil {
+		return nil
+	}
+	for _, d := range p.Delegate {
+		name := cmp.Or(d.Host, allHosts)
+		if !foreign[name] && slices.ContainsFunc(withheld, func(pattern string) bool { return coversHost(pattern, d.Host) }) {
+			foreign[name] = false
+		}
+	}
+	return foreign
 }
 
 // An empty pattern matches all names. As in Gateway API, a wildcard stands for any number of labels, so *.example.com covers

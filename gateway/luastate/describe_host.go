@@ -71,6 +71,7 @@ func (reader *hostReader) addPath(path Part, routeNumber int) {
 func (r *route) describe(refs References) filter.Settings {
 	s := r.unwrap()
 	settings := s.describeBackend(r.Source.toModel()).Add("answers 503 for", formatClosings(r.Closings))
+	settings = settings.Add("answers 404 for the delegated hosts", formatForeignHosts(r.ForeignHosts))
 	if s.AllowList != "" {
 		settings = append(settings, describeAllowListOfRoute(s.AllowList, refs))
 	}

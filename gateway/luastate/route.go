@@ -17,7 +17,9 @@ type route struct {
 	Guarded  *routeSettings `json:"guarded,omitzero"`
 	Stepped  *routeSettings `json:"stepped,omitzero"`
 	Closings []closing      `json:"closings,omitzero"`
-	Source   source         `json:"source" show:"plain"`
+	// ForeignHosts is outside the wrapper, so that an old worker goes on serving the hostnames that are not delegated.
+	ForeignHosts []foreignHosts `json:"foreign,omitzero" show:"plain"`
+	Source       source         `json:"source" show:"plain"`
 }
 
 // routeSettings mirrors model.Route, which documents the fields.
@@ -60,6 +62,9 @@ type routeTrace struct {
 
 func newRoute(r *model.Route, encoder *routeEncoder) route {
 	body := route{Source: newSource(r.Source)}
+	for _, foreign := range r.ForeignHosts {
+		body.ForeignHosts = append(body.ForeignHosts, foreignHosts(foreign))
+	}
 	for i := range r.Closings {
 		body.Closings = append(body.Closings, newClosing(&r.Closings[i]))
 	}

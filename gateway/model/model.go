@@ -256,6 +256,8 @@ type Route struct {
 	Yields *Prefixes `json:",omitempty"`
 	// Closings describe requests that the route must reject, because they belong to a protected rule that is not served.
 	Closings []Closing `json:",omitempty"`
+	// ForeignHosts is set only on the catch-all host of Ingresses. It has an element for each policy that withholds hostnames from the route.
+	ForeignHosts []ForeignHosts `json:",omitempty"`
 
 	// The remaining fields are not pushed. The daemon uses them to compare the access control of routes.
 

@@ -52,6 +52,11 @@ func (e *explainer) addOutcome() {
 func (e *explainer) explainResponseOfRoute() {
 	routing := e.probeResult.Router
 	switch {
+	case routing.ForeignHostname:
+		e.Reason = HostNotFound
+		e.Why = fmt.Sprintf("only a rule without a host matches, and an EdgePolicy does not delegate this hostname to its namespace %s",
+			e.Source.Namespace)
+		e.addHint("serve the hostname from the namespace that owns it, or change spec.delegate of the policy that headgate.yaml names")
 	case routing.Route.RejectedForProtection:
 		// For example, an HTTPRoute requires a login for /admin, but a public Ingress has won the hostname. e.Source is then the HTTPRoute.
 		e.Reason = RouteUnavailable

@@ -148,6 +148,9 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	}
 	dumpProxySettings(w, r)
 	fmt.Fprintf(w, " of %s/%s\n", r.Source.Namespace, r.Source.Name)
+	for _, foreign := range r.ForeignHosts {
+		fmt.Fprintf(w, "    404 for %s\n", foreign)
+	}
 	for _, c := range r.Closings {
 		fmt.Fprintf(w, "    503 for %s, which %s %s/%s protects\n", &c, c.For.Kind, c.For.Namespace, c.For.Name)
 	}

@@ -134,6 +134,11 @@ function _M.watch(deps)
         deps.publish(report)
     end
 
+    local function foreign_hostname()
+        report.foreignHostname = true
+        deps.publish(report)
+    end
+
     -- Record that a rule for all hosts, such as a blocked client IP, has rejected the request. That happens before router.host has started
     -- a report, so publish a new one.
     local function refused(reason)
@@ -142,7 +147,7 @@ function _M.watch(deps)
 
     return {
         router = router, upstreams = upstreams, clients = clients, note = note, refused = refused,
-        ambiguous = ambiguous,
+        ambiguous = ambiguous, foreign_hostname = foreign_hostname,
     }
 end
 

@@ -1,6 +1,7 @@
 --- Routes a filter's subrequest whose URL points back at this gateway, such as https://$host/oauth2/auth, directly to its backend.
 -- If the subrequest went through a listener, it would lose the headers that describe the client. It would also come from the
 -- gateway's own address, which an IP allow-list may trust.
+local delegation = require "headgate.route.protection.delegation"
 local filter_list = require "headgate.route.filter_list"
 local rewrite = require "headgate.http.rewrite"
 local split = require "headgate.route.split"
@@ -80,7 +81,7 @@ function _M.find(deps, hostname, subrequest, r, class)
     if host and (host.name ~= "" or hostname == r.get("host")) then
         subrequest_route, captures = deps.router:match(host, path)
     end
-    if not subrequest_route then
+    if not subrequest_route or delegation.is_foreign(subrequest_route.foreign or NONE, hostname) then
         return nil, "it leads to a route of this gateway that does not exist"
     end
     local reason = why_unusable(subrequest_route, r, path)

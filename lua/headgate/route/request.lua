@@ -16,6 +16,7 @@
 --   headers    has the functions remove_forged, find and set_request_id, which work on request headers
 --   metrics    counts requests (telemetry/metrics.lua); nil to count nothing
 --   explain    records the decisions for `headgate explain` (explain.lua); nil for real clients
+local delegation = require "headgate.route.protection.delegation"
 local forwarded_host = require "headgate.http.forwarded_host"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local health = require "headgate.route.health"
@@ -137,6 +138,16 @@ function _M.new(context, deps)
         return fallback_route, nil, 404
     end
 
+    local function refuse_foreign_hostname(host)
+        if set_label then -- the route's namespace must not see these requests in its statistics either
+            set_label(label(host.name))
+        end
+        if context.explain then
+            context.explain.foreign_hostname()
+        end
+        return send_error(404, "unknown-host")
+    end
+
     --- Ignore a trusted proxy's X-Forwarded-Host if it names a host with other checks. Otherwise a request for a public host
     -- could make a shared backend serve the pages of a protected host.
     local function sanitize_forwarded_host(host, route, config_version)
@@ -190,6 +201,9 @@ function _M.new(context, deps)
         local route, captures, error_status = find_route(host, path)
         if not route then
             return send_error(error_status, error_status == 404 and "no-route" or "regex-failed")
+        end
+        if is_catch_all_ingress and route.foreign and delegation.is_foreign(route.foreign, hostname) then
+            return refuse_foreign_hostname(host)
         end
         if route.noLog then
             var.headgate_log = "0"

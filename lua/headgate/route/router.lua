@@ -48,7 +48,7 @@ local FIELDS = {
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
     "mustBuffer", "fixedTimeout",
     "needs_captures", "made_by", "invalid", "inline", "checks",
-    "traceOn", "traceOff", "traceTrust", "traceName", "closings",
+    "traceOn", "traceOff", "traceTrust", "traceName", "closings", "foreign",
 }
 local PATTERN, REGEX_OPTIONS = rewrite.PATTERN, rewrite.REGEX_OPTIONS
 
@@ -85,6 +85,7 @@ end
 
 local function prepare(pushed)
     local route = unwrap_route(pushed)
+    route.foreign = pushed.foreign
     if pushed.closings then
         route.closings = deny_prefixes.build(pushed.closings)
         route.unavailable = route.unavailable or GUARDED

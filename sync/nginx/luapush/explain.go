@@ -90,6 +90,8 @@ type RouterView struct {
 	// Ambiguity is set if the request was rejected because a backend could interpret it as a request with different access control.
 	// It describes that other interpretation.
 	Ambiguity string `json:"ambiguity"`
+	// ForeignHostname is true if a rule without a host has matched, but the hostname is delegated to other namespaces.
+	ForeignHostname bool `json:"foreignHostname"`
 }
 
 // RouteView describes the matched route.

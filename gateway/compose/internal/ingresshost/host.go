@@ -10,7 +10,9 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/compose/internal/collection"
 	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/protection"
 	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/compose/internal/versions"
 	"headgate/gateway/filter/snippet"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -34,7 +36,8 @@ type ingressBuild struct {
 	ingressesWithTLS   hostWideSetting
 	acmeOrder          *claim.Order
 	handshake          handshake
-	canaries           map[canaryKey][]candidate // the paths that take a part of another path's traffic, oldest first
+	canaries           map[canaryKey][]candidate                  // the paths that take a part of another path's traffic, oldest first
+	foreignHosts       map[*versions.Version][]model.ForeignHosts // lets the routes of an Ingress share one copy
 }
 
 func (st *Stage) newIngressBuild(key model.HostKey, backends routing.BackendCache) *ingressBuild {
@@ -163,6 +166,7 @@ func (ib *ingressBuild) build() Built {
 		// Route makes the route, and calls Finish, which reads ib.currentPath.
 		r := ib.Route(&c.ClaimedPath, model.Match{Path: ib.pathMatch(c)}, ib.redirectAndRewrite(c))
 		r.Withdrawn = r.Withdrawn || ib.aliasWithdrawn
+		r.ForeignHosts = ib.foreignHostsOf(c.Version)
 		host.Routes = append(host.Routes, r)
 	}
 	passthrough := ib.choosePassthrough(candidates, host.Routes)
@@ -185,6 +189,21 @@ func (ib *ingressBuild) build() Built {
 	hasOwnAccessControl := func(r *model.Route) bool { return r.Checks != "" && r.Checks != ib.commonChecks() }
 	out.Protected = slices.ContainsFunc(host.Routes, hasOwnAccessControl)
 	return out
+}
+
+func (ib *ingressBuild) foreignHostsOf(ingress *versions.Version) []model.ForeignHosts {
+	if ib.Name != model.AnyHost || ingress.DelegationPolicies == nil {
+		return nil
+	}
+	if ib.foreignHosts == nil {
+		ib.foreignHosts = map[*versions.Version][]model.ForeignHosts{}
+	}
+	foreign, known := ib.foreignHosts[ingress]
+	if !known {
+		foreign = protection.ForeignHostsOf(ingress.DelegationPolicies, ingress.Meta.Namespace)
+		ib.foreignHosts[ingress] = foreign
+	}
+	return foreign
 }
 
 func (ib *ingressBuild) ServedName() model.HostName { return cmp.Or(ib.alias, ib.Name) }

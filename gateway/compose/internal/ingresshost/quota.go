@@ -210,6 +210,11 @@ func sizeUpperBound(h *model.Host) int64 {
 		for _, b := range r.Backends {
 			textBytes += len(b.Upstream)
 		}
+		for _, foreign := range r.ForeignHosts {
+			for name := range foreign {
+				textBytes += len(name) + len(`""`)
+			}
+		}
 		for _, f := range r.Inline {
 			if rewrite, ok := f.(model.RewritePath); ok {
 				for _, part := range rewrite.Parts {

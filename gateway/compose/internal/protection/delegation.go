@@ -44,7 +44,7 @@ func FindDenial(rules []DelegationRule, namespace string, extent edgepolicy.Exte
 }
 
 // WhyHostDenied explains why a namespace may not serve all paths of a hostname, or returns "". The catch-all host is always allowed,
-// because it gets only the hostnames that no other object serves.
+// because it also serves names that nobody has delegated. The proxy keeps the others from it, by ForeignHostsOf.
 func WhyHostDenied(policies []*edgepolicy.Policy, namespace string, name model.HostName) string {
 	if name == model.AnyHost {
 		return ""
@@ -54,6 +54,16 @@ func WhyHostDenied(policies []*edgepolicy.Policy, namespace string, name model.H
 		return ""
 	}
 	return rule.DenialMessage(namespace, path)
+}
+
+// ForeignHostsOf returns the hostnames that a namespace's routes on the catch-all host must not serve.
+func ForeignHostsOf(policies []*edgepolicy.Policy, namespace string) (all []model.ForeignHosts) {
+	for _, p := range policies {
+		if foreign := p.HostsWithheldFrom(namespace); foreign != nil {
+			all = append(all, foreign)
+		}
+	}
+	return all
 }
 
 // ExtentOf returns the set of paths that a match may cover. It ignores conditions such as headers, which only choose among matches of the
