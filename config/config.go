@@ -237,7 +237,8 @@ const (
 
 // ModSecurity configures the web application firewall for the paths that enable it by annotation.
 type ModSecurity struct {
-	// Block the requests that ModSecurity flags on paths with enable-modsecurity. If false, they are only logged.
+	// Block the requests that ModSecurity flags on paths with enable-modsecurity. If false, they are only logged. If true, it implies
+	// modsecurity.required.
 	Block bool `mapstructure:"block"`
 
 	// Answer 503 on paths with enable-modsecurity if the module or its rules are not installed, instead of serving them uninspected.

@@ -28,6 +28,8 @@ func TestFirewallPackages(t *testing.T) {
 	for options, want := range map[filter.FirewallOptions]outcome{
 		{}:                                {"a/site", "libnginx-mod-http-modsecurity"},
 		{Required: true}:                  {"503", "libnginx-mod-http-modsecurity"},
+		{Block: true}:                     {"503", "modsecurity.block"},
+		{HasModule: true, Block: true}:    {"503", "modsecurity-crs"},
 		{HasModule: true}:                 {"a/site", "modsecurity-crs"},
 		{HasModule: true, Required: true}: {"503", "modsecurity-crs"},
 		allInstalled:                      {"a/site", "[]"},

@@ -57,10 +57,12 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		setting := env.Claim.Object.Setting("enable-modsecurity")
 		reason := "the gateway's nginx lacks " + missingParts
 		message := reason + "; have the administrator install that and restart headgate; until then the paths "
-		if requested.Block || options.Required {
+		if requested.Block || options.Block || options.Required {
 			cause := "SecRuleEngine On"
 			if options.Required {
 				cause = "modsecurity.required"
+			} else if options.Block {
+				cause = "modsecurity.block"
 			}
 			env.Report(env.Claim.Problem(setting.Field, problem.PackageMissing, message+"answer 503 ("+cause+")"))
 			return nil, errors.New(reason)
@@ -112,7 +114,7 @@ func declareAnnotations() []annotations.Annotation {
 		Name: "enable-modsecurity",
 		Doc: "Inspects requests with ModSecurity. As in ingress-nginx, findings are only logged, unless modsecurity.block is set in " +
 			"headgate.yaml. The package libnginx-mod-http-modsecurity must be installed. If it is missing, the paths are served without " +
-			"inspection, unless modsecurity.required is set.",
+			"inspection, unless modsecurity.block or modsecurity.required is set.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low,
 		Parse: annotations.Boolean(func(v *model.Firewall, on bool) { v.Enabled = on }),
 	}, {
