@@ -19,6 +19,7 @@ func (c conf) writeCallsServer(w *writer) {
 			"ignore_invalid_headers off;",
 			"proxy_set_header Host $http_host;",
 			`proxy_set_header Connection "";`,
+			"add_header X-Headgate-Connection $upstream_http_connection always;", // nginx passes on the headers that it names, but not the list
 			"server_rewrite_by_lua_block { headgate.call() }",
 			"log_by_lua_block { headgate.end_call() }",
 		)

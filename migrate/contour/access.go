@@ -212,9 +212,8 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 		settings := server.Get("httpSettings")
 		auth.ExternalAuthProtocol = gatewayv1.HTTPRouteExternalAuthHTTPProtocol
 		auth.HTTPAuthConfig = &gatewayv1.HTTPAuthConfig{
-			Path:                  settings.Get("pathPrefix").Text(),
-			AllowedRequestHeaders: exactHeaderNames(settings.Get("allowedAuthorizationHeaders")),
-			// OnlyHeaders puts a dummy name into an empty list, because Gateway API would read an empty list as "all headers".
+			Path:                   settings.Get("pathPrefix").Text(),
+			AllowedRequestHeaders:  exactHeaderNames(settings.Get("allowedAuthorizationHeaders")),
 			AllowedResponseHeaders: framework.OnlyHeaders(exactHeaderNames(settings.Get("allowedUpstreamHeaders"))),
 		}
 	} else {

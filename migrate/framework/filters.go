@@ -38,8 +38,8 @@ func As[T ~string](texts []string) (all []T) {
 	return all
 }
 
-// OnlyHeaders returns the value of allowedResponseHeaders for an ExternalAuth filter that copies only the given headers. In Gateway API, an
-// empty list means all headers. So if no header is to be copied, the list gets a dummy name instead.
+// OnlyHeaders returns the value of allowedResponseHeaders for an ExternalAuth filter that copies only the given headers. An empty
+// list would remove the server's headers from the request, and cause a warning. So if no header is to be copied, it gets a dummy name.
 func OnlyHeaders(names []string) []string {
 	if len(names) == 0 {
 		return []string{"X-None"}

@@ -46,8 +46,8 @@ type Check struct {
 	GRPC bool `json:"grpc"`
 	// Prefix is put before the request's path if the server uses HTTP and not gRPC. It is percent-encoded and does not end in a slash.
 	Prefix string `json:"prefix,omitzero" show:"plain"`
-	// Headers lists the request headers that are sent to the server. Copied lists the headers that are copied from the server's
-	// HTTP response to the backend request. The names are in lower case, and an empty list means all headers.
+	// Headers lists the request headers that are sent to the server, and is empty for all of them. Copied lists the headers that are copied
+	// from the server's HTTP response to the backend request. The names are in lower case.
 	Headers []string `json:"headers" show:"plain"`
 	Copied  []string `json:"copied" show:"plain"`
 	// MaxBodyBytes is 0 if the request body is not sent. Otherwise, a request with a larger body is rejected.
@@ -86,6 +86,7 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 		// The Authorization header is always sent, even if allowedHeaders does not list it.
 		check.Headers = append(readHeaderNames(".http.allowedHeaders", http.AllowedRequestHeaders), "authorization")
 		check.Copied = readHeaderNames(".http.allowedResponseHeaders", http.AllowedResponseHeaders)
+		checkCopiedHeaders(r, http.AllowedResponseHeaders)
 	default:
 		r.Refuse(".protocol", "write protocol HTTP with the settings in http, or GRPC with those in grpc")
 	}
@@ -93,6 +94,23 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 		r.Filters.Invalid = "the server of ExternalAuth cannot be asked: " + reason
 	}
 	r.Add(Filter{Checks: []Check{check}})
+}
+
+// checkCopiedHeaders applies the rules of Gateway API 1.7.1, which older CRDs do not enforce.
+func checkCopiedHeaders(r *filter.Rule, names []string) {
+	const field = ".http.allowedResponseHeaders"
+	controlHeaders := strings.Fields(`content-length transfer-encoding te connection keep-alive upgrade proxy-connection trailer
+		http2-settings expect host authority :authority proxy-authenticate proxy-authorization`)
+	for i, name := range names {
+		if slices.Contains(controlHeaders, strings.ToLower(name)) {
+			r.Refuse(fmt.Sprintf("%s[%d]", field, i),
+				"%s controls the connection, and cannot be copied to the backend; remove it", problem.Quote(name))
+		}
+	}
+	if len(names) == 0 {
+		r.Warn(field, "the list is empty, so the backend gets no header from the server, and none of the client's that the server also sends; "+
+			"list those that the backend needs, or an unused name such as X-None")
+	}
 }
 
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {

@@ -41,14 +41,17 @@ func (r *reader) readClass(key snapshot.Key) {
 }
 
 // SupportedFeatures lists the features under the names of an installed release of Gateway API, such as "v1.7.0". For an unknown release,
-// it has the names of both 1.6 and 1.7. The conformance suite tests every listed feature.
+// it has the names of both 1.6 and 1.7. The conformance suite of a release tests the features that it names.
 func SupportedFeatures(release string) []gatewayv1.SupportedFeature {
 	names := features.SetsToNamesSet(features.AllFeatures.Difference(features.MeshCoreFeatures).Difference(features.MeshExtendedFeatures))
-	installed, err := version.ParseMajorMinor(release)
+	installed, err := version.ParseGeneric(release)
 	hasNewNames := err == nil && installed.AtLeast(version.MajorMinor(1, 7))
 	if hasNewNames || err != nil {
 		names.Insert("GatewayRouteHostnameIntersectionPrecedence", "GRPCRouteRequestHeaderModifier", "HTTPRouteBackendURLRewrite",
 			"HTTPRouteRetryCodes")
+	}
+	if err != nil || installed.AtLeast(version.MajorMinor(1, 7).WithPatch(1)) {
+		names.Insert("HTTPRouteExternalAuth", "HTTPRouteExternalAuthHTTP", "HTTPRouteExternalAuthForwardBody")
 	}
 	if hasNewNames {
 		names.Delete(features.SupportHTTPRouteRetry, features.SupportHTTPRouteRetryBackendTimeout)

@@ -26,6 +26,17 @@ func TestFeaturesHaveTheNamesOfTheInstalledRelease(t *testing.T) {
 	}
 }
 
+func TestExternalAuthIsAFeatureSince171(t *testing.T) {
+	for release, want := range map[string]bool{"v1.6.3": false, "v1.7.0": false, "v1.7.1": true, "v1.8.0-rc.1": true, "": true} {
+		list := gatewayapi.SupportedFeatures(release)
+		for _, name := range []gatewayv1.FeatureName{"HTTPRouteExternalAuth", "HTTPRouteExternalAuthHTTP", "HTTPRouteExternalAuthForwardBody"} {
+			if slices.Contains(list, gatewayv1.SupportedFeature{Name: name}) != want {
+				t.Errorf("release %q: %s should be listed: %t", release, name, want)
+			}
+		}
+	}
+}
+
 func TestAGatewayForTheClusterGetsNoPublicAddress(t *testing.T) {
 	for _, c := range []struct {
 		addresses         string

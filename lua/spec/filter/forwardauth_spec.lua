@@ -157,7 +157,7 @@ describe("ext_authz", function()
             to = { upstream = "server" },
             after = 0, -- none of the route's own header edits are applied before the call
             headers = {}, -- an empty list sends all request headers to the server
-            copied = {}, -- an empty list copies all of the server's response headers to the backend request
+            copied = { "x-user" },
         }
         return run_filter({ ext_authz = { checks = { check } } }, {
             objects = { server = { count = endpoint_count } },

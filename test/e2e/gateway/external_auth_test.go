@@ -28,6 +28,8 @@ func serveHTTPAuth(w http.ResponseWriter, r *http.Request) {
 	switch r.Header.Get("Authorization") {
 	case "ann":
 		w.Header().Set("User", "ann")
+		w.Header().Set("Connection", "keep-alive, Hop")
+		w.Header().Set("Hop", "only for the gateway")
 		_, _ = w.Write([]byte("welcome"))
 	case "no content":
 		w.WriteHeader(http.StatusNoContent)
@@ -37,6 +39,8 @@ func serveHTTPAuth(w http.ResponseWriter, r *http.Request) {
 	case "crash":
 		panic(http.ErrAbortHandler)
 	default:
+		w.Header().Set("Connection", "Hop")
+		w.Header().Set("Hop", "only for the gateway")
 		w.Header()["Set-Cookie"] = []string{"a=1", "b=2"}
 		w.Header()["Location"] = []string{"https://login.test/"}
 		w.Header()["Www-Authenticate"] = []string{"Negotiate", "Bearer"}
@@ -51,16 +55,18 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	s.startBackend("plain", http.HandlerFunc(serveHTTPAuth))
 	s.startTLSBackend("secured", "secured.test", http.HandlerFunc(serveHTTPAuth))
 	s.startTLSBackend("impostor", "other.test", http.HandlerFunc(serveHTTPAuth)) // its certificate has the wrong hostname
-	const withAllowedHeaders = "protocol: HTTP, http: {path: /check, allowedHeaders: [Tenant], allowedResponseHeaders: [Saw, Role]}"
+	const withAllowedHeaders = "protocol: HTTP, http: {path: /check, allowedHeaders: [Tenant], allowedResponseHeaders: [Saw, Role, Hop]}"
 	s.serveRules(ruleWithFilters("/plain", externalAuthFilter("plain", withAllowedHeaders)),
 		ruleWithFilters("/secured", externalAuthFilter("secured", withAllowedHeaders)),
 		ruleWithFilters("/both", externalAuthFilter("plain", withAllowedHeaders), externalAuthFilter("impostor", withAllowedHeaders)),
 		ruleWithFilters("/away", externalAuthFilter("plain", withAllowedHeaders), `{type: RequestRedirect, requestRedirect: {statusCode: 307}}`),
+		ruleWithFilters("/empty", externalAuthFilter("plain", "protocol: HTTP, http: {}")),
+		ruleWithFilters("/control", externalAuthFilter("plain", "protocol: HTTP, http: {allowedResponseHeaders: [User, proxy-Authorization]}")),
 		ruleWithFilters("/body", `{type: RequestHeaderModifier, requestHeaderModifier: {remove: [User]}}`,
-			externalAuthFilter("plain", "protocol: HTTP, forwardBody: {maxSize: 20000}")))
+			externalAuthFilter("plain", "protocol: HTTP, http: {allowedResponseHeaders: [Saw, User]}, forwardBody: {maxSize: 20000}")))
 	requestAs := func(user, target, body string) httpclient.Request {
 		return httpclient.Request{Method: "PUT", URL: "http://shop.test" + target, Body: body, Header: []string{
-			"Authorization: " + user, "Tenant: a", "Cookie: a=1", "Role: admin", "Content-Type: text/csv",
+			"Authorization: " + user, "Tenant: a", "Cookie: a=1", "Role: admin", "Content-Type: text/csv", "Hop: forged",
 		}}
 	}
 	for _, path := range []string{"/plain", "/secured"} {
@@ -68,14 +74,15 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 		// authentication server got the Tenant header, but neither the cookie nor the body.
 		//
 		// Saw and Role are in allowedResponseHeaders, so only the authentication server may supply them, and the client's Role is removed. The
-		// server's User header is not in that list, and is not copied.
+		// server's User header is not in that list, and is not copied. Hop is in the list, but the server's Connection names it.
 		received := s.expectResponse(requestAs("ann", "/x/.."+path+"?q", "body"), "web").Echo
-		expectHeaders(t, received.Header, "Saw: PUT shop.test/check"+path+"?q tenant=a cookie= 0", "Role:", "User:")
+		expectHeaders(t, received.Header, "Saw: PUT shop.test/check"+path+"?q tenant=a cookie= 0", "Role:", "User:", "Hop:")
 		if received.URI != path+"?q" || string(received.Body) != "body" {
 			t.Errorf("the backend got %+v", received)
 		}
 		refused := s.expectResponse(requestAs("bob", path, "body"), "302")
-		expectHeaders(t, refused.Header, "Location: https://login.test/", "Set-Cookie: a=1|b=2", "WWW-Authenticate: Negotiate|Bearer")
+		expectHeaders(t, refused.Header, "Location: https://login.test/", "Set-Cookie: a=1|b=2", "WWW-Authenticate: Negotiate|Bearer", "Hop:",
+			"X-Headgate-Connection:")
 		if len(refused.Body) != 50_000 {
 			t.Errorf("the refusal has %d bytes", len(refused.Body))
 		}
@@ -83,6 +90,13 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 		s.expectResponse(requestAs("no content", path, ""), "403") // only 200 allows a request
 		s.expectResponse(requestAs("crash", path, ""), "500")
 	}
+	// An empty list copies nothing. The backend may still trust the server's User, so it must not get the client's.
+	forged := requestAs("ann", "/empty", "")
+	forged.Header = append(forged.Header, "User: root")
+	expectHeaders(t, s.expectResponse(forged, "web").Echo.Header, "User:", "Saw:", "Role: admin", "Authorization: ann",
+		"Content-Type: text/csv")
+	s.expectResponse(requestAs("ann", "/control", ""), "500")
+	s.awaitOutput("status", "allowedResponseHeaders", "the list is empty", `"proxy-Authorization" controls the connection`)
 	// Every authentication filter of a rule must succeed, also before a redirect.
 	s.expectResponse(requestAs("ann", "/both", ""), "500") // the call to "impostor" fails
 	s.expectResponse(requestAs("ann", "/away", ""), "307")
@@ -93,8 +107,7 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	for _, via := range []http.RoundTripper{nil, httpclient.WithoutLength(chunked)} {
 		r := requestAs("ann", "/body", strings.Repeat("x", 20_000))
 		r.Via = via
-		// The rule for /body has no allowedResponseHeaders, so the server's User header is copied too. The filter that removes User runs before
-		// the authentication, so it does not remove this copy.
+		// The filter that removes User runs before the authentication, so it does not remove the server's copy.
 		expectHeaders(t, s.expectResponse(r, "web").Echo.Header, "Saw: PUT shop.test/body tenant= cookie= 20000", "User: ann",
 			"Content-Type: text/csv")
 		r.Body += "x"

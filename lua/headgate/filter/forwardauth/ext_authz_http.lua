@@ -5,8 +5,10 @@ local joined = require("headgate.pdk.headers").joined
 local _M = {}
 
 local REMOVE_HEADER = "x-envoy-auth-headers-to-remove"
--- These headers describe the server's own response, so they are not copied into the request to the backend.
-local NOT_COPIED = {
+-- If a call passes through nginx, this header has the server's Connection, and Connection itself is nginx's.
+local RELAYED_CONNECTION = "x-headgate-connection"
+-- These headers describe the server's own response, so they say nothing about the request.
+local DESCRIBES_RESPONSE = {
     ["content-encoding"] = true, ["content-type"] = true, date = true, server = true,
     [REMOVE_HEADER] = true,
 }
@@ -17,18 +19,32 @@ function _M.build_request(check, _, request)
     return request
 end
 
--- If check.copied is empty, all headers are copied.
+--- Return the set of headers that the server has meant only for its own connection (RFC 9110 section 7.6.1).
+local function find_hop_by_hop(headers)
+    local names = { [RELAYED_CONNECTION] = true }
+    for _, header in ipairs({ "connection", RELAYED_CONNECTION }) do
+        for name in (joined(header, headers[header]) or ""):lower():gmatch("[^%s,]+") do
+            names[name] = true
+        end
+    end
+    return names
+end
+
 local function allowed_result(check, headers)
+    local hop_by_hop = find_hop_by_hop(headers)
     local edits = {}
     -- The backend trusts the listed headers. So if the server does not send one of them, remove any value that the client has sent.
     for i, name in ipairs(check.copied) do
-        local action = headers[name] and "set" or "remove"
-        edits[i] = { action, name, joined(name, headers[name]) or "" }
+        local value = not hop_by_hop[name] and joined(name, headers[name])
+        edits[i] = { value and "set" or "remove", name, value or "" }
     end
-    local copies_all = #check.copied == 0
-    for name, values in pairs(headers) do
-        if copies_all and not NOT_COPIED[name] then
-            edits[#edits + 1] = { "set", name, joined(name, values) }
+    -- An empty list copies nothing. Before Gateway API 1.7.1 it meant all headers, so a backend may still trust those that the server
+    -- sends. It must not get the client's values in their place.
+    if #check.copied == 0 then
+        for name in pairs(headers) do
+            if not DESCRIBES_RESPONSE[name] then
+                edits[#edits + 1] = { "remove", name, "" }
+            end
         end
     end
     local to_remove = joined(REMOVE_HEADER, headers[REMOVE_HEADER]) or ""
@@ -47,8 +63,11 @@ function _M.parse_response(check, response)
     elseif status >= 500 then
         error("it answered " .. status, 0)
     end
-    -- Copy the rejection's headers, except for the two that nginx writes itself.
+    -- Copy the rejection's headers, except for the two that nginx writes itself, and those of the server's connection.
     response.headers.date, response.headers.server = nil, nil
+    for name in pairs(find_hop_by_hop(response.headers)) do
+        response.headers[name] = nil
+    end
     for name, values in pairs(response.headers) do
         for i, value in ipairs(values) do
             local action = i == 1 and "set" or "add"
