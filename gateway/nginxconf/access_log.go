@@ -21,14 +21,20 @@ func (c conf) writeAccessLog(w *writer) {
 }
 
 // declareUserAndRefusalVariables declares $headgate_user, the authenticated user, and $headgate_refusal, the reason why a policy has
-// rejected the request. Without a policy, the user comes from the Authorization header, as in nginx.
+// rejected the request. The built-in formats log only a verified user, because many clients send an API key as the basic user name.
+// In a custom format, the variable stands for $remote_user, and keeps nginx's meaning unless a filter has verified the user.
 func (c conf) declareUserAndRefusalVariables(w *writer) {
 	// Outside a server block, a variable is declared with a map. nginx logs "-" for a missing value, but not for a map's empty result. So if
 	// the log format needs the "-", the map entry `"" -;` supplies it.
-	if c.logsDashForMissingValues() {
+	switch isCustom := c.http.LogFormat != ""; {
+	case isCustom && c.http.LogEscape == "default":
 		w.lines(`map $remote_user $headgate_user { default $remote_user; "" -; }`)
-	} else {
+	case isCustom:
 		w.lines(`map "" $headgate_user { default $remote_user; }`)
+	case c.accessLogFormat == AccessLogJSON:
+		w.lines(`map "" $headgate_user { default ""; }`)
+	default:
+		w.lines(`map "" $headgate_user { default -; }`)
 	}
 	// Lua can set only variables that nginx.conf reads, and a custom log format might not read these two. The map for $headgate_verdict exists
 	// only to read them.
@@ -37,13 +43,6 @@ func (c conf) declareUserAndRefusalVariables(w *writer) {
 		`# Lua can only set what nginx.conf reads somewhere.`,
 		`map "$headgate_user$headgate_refusal" $headgate_verdict { default ""; }`,
 	)
-}
-
-func (c conf) logsDashForMissingValues() bool {
-	if c.http.LogFormat != "" {
-		return c.http.LogEscape == "default"
-	}
-	return c.accessLogFormat != AccessLogJSON
 }
 
 // Lua can keep a request out of the log by setting $headgate_log to 0.

@@ -107,3 +107,29 @@ func TestTextFormatsOfTheAccessLogNameTheUser(t *testing.T) {
 		})
 	}
 }
+
+// Many clients send their API key as the basic user name, which only the backend checks.
+func TestBuiltInFormatsLogOnlyVerifiedUsers(t *testing.T) {
+	t.Parallel()
+	const key = "key_0123456789"
+	for format, logsKey := range map[string]bool{"format: combined": false, "format: json": false, "template: '$remote_user $uri'": true} {
+		t.Run(format[:12], func(t *testing.T) {
+			t.Parallel()
+			s, accessLog := startSiteWithAccessLog(t, format)
+			s.applyIngress("open", "/open", "")
+			s.applyIngress("annotated", "/annotated", "", "auth-type", "basic", "auth-secret", "staff")
+			s.awaitResponse(get("/annotated/verified", withPassword("bob b:other")), "web")
+			s.expectResponse(get("/open/key", withPassword(key+":")), "web")
+			s.expectResponse(get("/annotated/key", withPassword(key+":")), "401")
+			for _, path := range []string{"/open/key", "/annotated/key"} {
+				if line := awaitLogLine(t, accessLog, path); strings.Contains(line, key) != logsKey {
+					t.Errorf("%q should have the unverified name: %t", line, logsKey)
+				}
+			}
+			s.expectResponse(get("/annotated/again", withPassword("bob b:other")), "web")
+			if line := awaitLogLine(t, accessLog, "/annotated/again"); !strings.Contains(line, "bob%20b") {
+				t.Errorf("%q lacks the verified user", line)
+			}
+		})
+	}
+}

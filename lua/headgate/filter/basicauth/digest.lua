@@ -97,7 +97,7 @@ function _M.new(deps)
         if seconds_left > 0 then
             local is_first_use = dict:add(key .. params.nc, true, NONCE_SECONDS)
             if is_first_use then
-                return 200
+                return 200, nil, params.username
             end
         end
         return 401, new_challenge(conf) .. ", stale=true"

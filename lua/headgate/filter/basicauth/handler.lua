@@ -2,6 +2,7 @@
 -- (basicauth.Filter in Go). If the route also has an external authentication server (conf.external), the forwardauth filter runs next
 -- and combines both results.
 local passwords = require "headgate.filter.basicauth.passwords"
+local user = require "headgate.pdk.user"
 
 local _M = { part = "password", followed_by = "forwardauth.handler" }
 
@@ -13,7 +14,7 @@ local function build(conf)
 end
 
 function _M.new(pdk)
-    local ngx = ngx
+    local ngx, verdicts = ngx, pdk.verdicts
     local check = passwords.checker(pdk)
 
     -- The Authorization header is removed, so the backend never sees the password.
@@ -25,7 +26,11 @@ function _M.new(pdk)
             return r:note("the client must pass " .. (conf.password.digest and "digest" or "basic")
                 .. " authentication (auth-secret) or gets 401; explain does not check passwords")
         end
-        local status, challenge = check(conf.password, r)
+        local status, challenge, user_name = check(conf.password, r)
+        local logged_name = user_name and verdicts.has_access_log and user.name({ sub = user_name })
+        if logged_name then
+            verdicts.admitted(r, logged_name)
+        end
         if conf.external then
             -- Leave the decision to the forwardauth filter, which reads these fields.
             r.password_status, r.password_challenge = status, challenge
