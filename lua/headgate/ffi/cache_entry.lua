@@ -67,6 +67,12 @@ function _M.stream()
     unbuffered.apply(cast(REQUEST, get_request()))
 end
 
+--- Report whether the cache has an expired entry, which the backend may confirm with a 304. Call this in the balancer phase.
+function _M.is_expired()
+    local entry = current_entry()
+    return entry ~= nil and entry.etag.data ~= nil
+end
+
 --- Call this in the balancer phase. By then nginx has cleared the timestamps in the entry. But the header of the cache file is still in
 -- memory, and has a copy of them. entry.etag.data points to the field etag of that header, so subtracting the field's offset gives the
 -- header's address.

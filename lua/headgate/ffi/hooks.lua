@@ -24,7 +24,10 @@ return function(interface, exports, find_upstream_handlers)
     typedef intptr_t (*handler)(request *);
     typedef struct { int type; void *value; } general_name;
 
+    typedef struct { uint32_t bits; const char *data; } variable_value;
     extern int ngx_ssl_connection_index;
+    uintptr_t ngx_hash_key(const char *text, size_t length);
+    variable_value *ngx_http_get_variable(request *r, headgate_text *name, uintptr_t hash);
     void ngx_rbtree_insert(void *tree, void *node);
     void ngx_rbtree_delete(void *tree, void *node);
     void ngx_log_error_core(uintptr_t level, void *log, int error, const char *format, ...);
@@ -60,6 +63,9 @@ return function(interface, exports, find_upstream_handlers)
     local NAME_MISMATCH = 62 -- X509_V_ERR_HOSTNAME_MISMATCH
 
     local SERVER_ERRORS = { [500] = true, [502] = true, [503] = true, [504] = true }
+    local NOT_MODIFIED = 304
+    local CACHE_CONTROL = "upstream_http_cache_control"
+    local LENGTH_MASK, NOT_FOUND = 0x0fffffff, 0x40000000 -- in the bits of a variable_value
     local ADDRESS = ffi.typeof("uintptr_t")
     local EVENT_SIZE = ffi.sizeof("event")
     local timers = C.ngx_event_timer_rbtree
@@ -69,6 +75,8 @@ return function(interface, exports, find_upstream_handlers)
     --   statuses_to_drop                      a list with a space around each status, such as " 500 503 "
     --   drop_server_errors                    true if the SERVER_ERRORS are dropped too
     --   dropped_status                        set once the current try has dropped its response
+    --   awaits_revalidation                   true until a 304 has arrived for an expired cache entry
+    --   revalidation_control                  the Cache-Control of that 304
     --   ssl_ctx, server_name                  OpenSSL's context for the backend connection, and the name to send as SNI
     --   allowed_names                         the backend's certificate must have one of these names; nil turns verification off
     --   upstream_fields                       a pointer into the request's ngx_http_upstream_t
@@ -150,6 +158,13 @@ return function(interface, exports, find_upstream_handlers)
         return result
     end)
 
+    local function read_cache_control(r)
+        local name = ffi.new("headgate_text", #CACHE_CONTROL, CACHE_CONTROL)
+        local value = C.ngx_http_get_variable(r, name, C.ngx_hash_key(name.data, name.len))
+        local is_found = value ~= nil and bit.band(value.bits, NOT_FOUND) == 0
+        return is_found and ffi.string(value.data, bit.band(value.bits, LENGTH_MASK)) or nil
+    end
+
     wrappers.process_header = callback("handler", ERROR, function(r)
         local state = states_by_request[address_of(r)]
         local result = state.process_header(r)
@@ -159,6 +174,10 @@ return function(interface, exports, find_upstream_handlers)
             upstream_fields.current_try.status = 0 -- otherwise nginx would keep the interim status 103 as the status of the try
         end
         local status = tonumber(upstream_fields.current_try.status)
+        if result == OK and status == NOT_MODIFIED and state.awaits_revalidation then
+            state.awaits_revalidation = false -- nginx parses the cached headers next, while the status stays 304
+            state.revalidation_control = read_cache_control(r)
+        end
         local is_error_to_drop = state.drop_server_errors and SERVER_ERRORS[status]
         local should_drop = is_error_to_drop or state.statuses_to_drop:find(" " .. status .. " ", 1, true)
         if result ~= OK or not should_drop then
@@ -336,6 +355,20 @@ return function(interface, exports, find_upstream_handlers)
         local state = states_by_request[address_of(r)] or new_state(r)
         state.drop_server_errors = true
         return install_status_wrappers(r, state)
+    end)
+
+    --- Save the Cache-Control of a 304, which nginx overwrites with the cached headers before any phase runs. Call this in the balancer
+    -- phase. Returns false if our C declarations do not match the running nginx.
+    exports.watch_revalidation = callback("bool (*)(request *)", false, function(r)
+        local state = states_by_request[address_of(r)] or new_state(r)
+        state.awaits_revalidation = true
+        return install_status_wrappers(r, state)
+    end)
+
+    --- The result may be NULL, and is valid until the request ends.
+    exports.revalidation_control = callback("const char *(*)(request *)", nil, function(r)
+        local state = states_by_request[address_of(r)]
+        return state and state.revalidation_control
     end)
 
     exports.lift_deadline = callback("void (*)(request *)", nil, function(r)

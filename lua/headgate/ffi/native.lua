@@ -18,6 +18,8 @@ typedef struct {
     bool (*begin_try)(void *request, double ms, const char *codes, void *context,
         const char *server_name, const char *names);
     bool (*drop_errors)(void *request);
+    bool (*watch_revalidation)(void *request);
+    const char *(*revalidation_control)(void *request);
     void (*lift_deadline)(void *request);
     int (*dropped)(void *request);
     void *verify, *accept_any_certificate;

@@ -91,6 +91,9 @@ function _M.new(deps)
         if cache_entry.may_serve_stale_on_error(ngx.time()) then
             lookup.drops_errors = native.hooks().drop_errors(get_request())
         end
+        if cache_entry.is_expired() then
+            lookup.watches_revalidation = native.hooks().watch_revalidation(get_request())
+        end
         if request_id == main_request_id then
             self.resume(lookup)
         else
@@ -102,6 +105,12 @@ function _M.new(deps)
             return nil
         end
         return lookup.upstream_id or nil
+    end
+
+    --- Return the Cache-Control of the 304 that has revalidated the entry, or nil. Call this in the header filter.
+    function self.revalidation_control(lookup)
+        local text = lookup.watches_revalidation and native.hooks().revalidation_control(get_request()) or nil
+        return text ~= nil and ffi.string(text) or nil
     end
 
     function self.restore_status(lookup)

@@ -150,9 +150,9 @@ describe("store", function()
     local FULL_DISK = { free_above_reserve = -1, free = 0 }
     local UNKNOWN_LENGTH = nil
 
-    local function is_stored(content_length, disk)
+    local function is_stored(content_length, disk, content_type)
         local stored = false
-        local variables = { upstream_http_content_length = content_length }
+        local variables = { upstream_http_content_length = content_length, upstream_http_content_type = content_type or "text/html" }
         local response_store = store.new({
             ngx = { status = 200, header = {}, time = os.time }, now = os.time,
             get = function(name) return variables[name] end,
@@ -174,6 +174,19 @@ describe("store", function()
         assert.is_false(is_stored(2 * MIB, DISK_IN_RESERVE))
         assert.is_true(is_stored(10, DISK_IN_RESERVE))
         assert.is_true(is_stored(UNKNOWN_LENGTH, DISK_IN_RESERVE))
+    end)
+
+    it("stores a response without a length only if its type is rarely large", function()
+        for _, content_type in ipairs({ "Text/HTML;a=b", "application/x-javascript", "image/svg+xml", "application/font-woff" }) do
+            assert.is_true(is_stored(UNKNOWN_LENGTH, DISK_WITH_ROOM, content_type), content_type)
+        end
+        for _, content_type in ipairs({
+            "", "video/mp4", "application/pdf", "application/x-ndjson", "application/stream+json", "application/json; stream=watch",
+            "application/grpc+json", "application/octet-stream; was=text/json",
+        }) do
+            assert.is_false(is_stored(UNKNOWN_LENGTH, DISK_WITH_ROOM, content_type), content_type)
+            assert.is_true(is_stored(10, DISK_WITH_ROOM, content_type), content_type)
+        end
     end)
 
     it("stores nothing on a full disk", function()

@@ -20,8 +20,10 @@ import (
 // cacheOrigin is the backend for tests of the response cache. Every response body has a new serial number, so two equal bodies prove a
 // cache hit. These query parameters control the response:
 //   - h: a header line to send; it may be repeated.
+//   - control304: the Cache-Control of a 304.
 //   - status, size: the status code, and the number of padding bytes.
 //   - chunked: omit Content-Length.
+//   - pause: wait before ending the body.
 //   - endless: repeat the body forever.
 //   - live: send one line, and then keep the response open.
 //
@@ -65,6 +67,9 @@ func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Add(name, value)
 	}
 	if tag := w.Header().Get("ETag"); tag != "" && tag == r.Header.Get("If-None-Match") {
+		if control := query.Get("control304"); control != "" {
+			w.Header().Set("Cache-Control", control)
+		}
 		w.WriteHeader(http.StatusNotModified)
 		return
 	}
@@ -85,6 +90,9 @@ func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Accept-Ranges", "bytes")
 	w.WriteHeader(status)
 	_, err := io.WriteString(w, body)
+	if query.Has("pause") {
+		time.Sleep(500 * time.Millisecond) // the cache measures its downloads every 200 ms
+	}
 	endless := query.Has("endless") && r.Method == http.MethodGet
 	for endless && err == nil {
 		time.Sleep(time.Millisecond) // limits the rate, because the test client buffers the whole body

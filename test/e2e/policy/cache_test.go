@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -172,6 +173,8 @@ func TestCache(t *testing.T) {
 	t.Run("hits and purges", s.testHitsAndPurges)
 	t.Run("lifetimes", s.testLifetimes)
 	t.Run("what is not stored", s.testUncacheableResponses)
+	t.Run("downloads", s.testDownloadsWithoutALengthComplete)
+	t.Run("a 304 that forbids storing", s.testRevalidationCanForbidStoring)
 	t.Run("streams", s.testStreamsAreNotBuffered)
 	t.Run("signed links", s.testSignedURLsBypassCache)
 	t.Run("writes", s.testLocationHeaderInvalidatesEntry)
@@ -280,6 +283,59 @@ func (s *cacheSite) testUncacheableResponses(t *testing.T) {
 		c.expectMissThenHit(target)
 		c.expectCacheStatus("BYPASS", target, header)
 	}
+}
+
+// Each download is larger than the size at which the cache aborts a response without a length, and lasts until the cache would notice.
+func (s *cacheSite) testDownloadsWithoutALengthComplete(t *testing.T) {
+	c := s.client(t, "plain")
+	const size = cacheSpace / 8
+	for _, headers := range [][]string{
+		{"Content-Type: application/zip"}, {"Content-Type: text/csv"}, {"Content-Type: application/vnd.example"},
+		{"Content-Type: application/json", `Content-Disposition: Attachment; filename="export.json"`},
+	} {
+		got := c.send(get(c.base + withResponseHeaders("/export", headers...) + fmt.Sprint("&chunked&pause&size=", size)))
+		if got.Err != nil || len(got.Body) < size {
+			t.Errorf("%s: %v after %d bytes", headers, got.Err, len(got.Body))
+		}
+	}
+	for _, mediaType := range []string{
+		"text/html; charset=utf-8", "application/javascript", "text/css", "image/png", "font/woff2", "application/ld+json", "text/xml",
+	} {
+		c.expectMissThenHit(withResponseHeaders("/asset", "Content-Type: "+mediaType, "Content-Disposition: inline") + "&chunked&size=9000")
+	}
+	c.expectMissThenHit(withResponseHeaders("/known", "Content-Type: application/zip", "Content-Disposition: attachment"))
+	c.expectCacheStatus("MISS", "/empty?status=204")
+	c.expectCacheStatus("HIT", "/empty?status=204")
+}
+
+func (s *cacheSite) testRevalidationCanForbidStoring(t *testing.T) {
+	c := s.client(t, "plain")
+	for _, control := range []string{"private", "max-age=60, No-Store"} {
+		const expired = "Cache-Control: max-age=0, stale-if-error=3600"
+		path := "/" + control[:3]
+		target := withResponseHeaders(path, expired, `ETag: "1"`) + "&control304=" + url.QueryEscape(control)
+		stored := c.expectCacheStatus("MISS", target)
+		got := c.fetch(target)
+		if got.Header.Get(cacheStatusHeader) != "REVALIDATED" || got.Body != stored || got.Header.Get("Cache-Control") != control {
+			t.Errorf("%s: %+v", control, got)
+		}
+		if c.expectCacheStatus("BYPASS MISS", target) == stored {
+			t.Errorf("%s: the entry is still served", control)
+		}
+		s.origin.failures.Store(path, hangUp)
+		if got := c.send(get(c.base + target)); got.Body == stored {
+			t.Errorf("%s: the entry replaces an error", control)
+		}
+	}
+	// The 304 may also go to an update in the background, which no client sees.
+	target := withResponseHeaders("/updated", "Cache-Control: max-age=0, stale-while-revalidate=3600", `ETag: "1"`) + "&control304=private"
+	stored := c.expectCacheStatus("MISS", target)
+	product.Until(t, "the entry is dropped", func() bool { return c.fetch(target).Body != stored })
+
+	kept := withResponseHeaders("/public", "Cache-Control: no-cache", `ETag: "1"`) + "&control304=public"
+	c.expectCacheStatus("MISS", kept)
+	c.expectCacheStatus("REVALIDATED", kept)
+	c.expectCacheStatus("REVALIDATED", kept)
 }
 
 // With every kind of authentication, each user has separate cache entries, and no credential is written to disk.

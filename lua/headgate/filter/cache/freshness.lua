@@ -81,6 +81,12 @@ local function gets_default_ttl(response)
     return CACHEABLE_BY_DEFAULT[response.status] and not (response.is_head_request and response.status == NOT_FOUND)
 end
 
+--- This searches for "private" and "no-store" as plain text, so that they also count in a malformed header.
+function _M.forbids_storing(cache_control)
+    cache_control = lower(cache_control)
+    return (find(cache_control, "private", 1, true) or find(cache_control, "no-store", 1, true)) ~= nil
+end
+
 --- @tparam table policy the defaults in seconds: ttl, stale (for stale-while-revalidate) and staleIfError
 -- @tparam table response status and age, and optionally:
 --   cache_control, vary, content_encoding, set_cookie: the response headers of these names
@@ -96,9 +102,7 @@ function _M.of(policy, response, now)
     if response.set_cookie or #cache_control > MAX_CONTROL_BYTES then
         return nil
     end
-    -- Search for "private" and "no-store" as plain text, so that they also count in a malformed header.
-    local forbids_storing = find(cache_control, "private", 1, true) or find(cache_control, "no-store", 1, true)
-    if forbids_storing or not varies_safely(response) then
+    if _M.forbids_storing(cache_control) or not varies_safely(response) then
         return nil
     end
 

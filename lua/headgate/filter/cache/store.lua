@@ -10,7 +10,7 @@ local concat, find, floor, match = table.concat, string.find, math.floor, string
 
 local _M = {}
 
-local OK, PARTIAL_CONTENT, NOT_MODIFIED, FIRST_ERROR = 200, 206, 304, 400
+local OK, NO_CONTENT, PARTIAL_CONTENT, NOT_MODIFIED, FIRST_ERROR = 200, 204, 206, 304, 400
 -- These errors say that the resource is gone or forbidden, so an expired entry for its URL must not be served stale any more.
 local INVALIDATING_ERRORS = { [401] = true, [403] = true, [404] = true, [410] = true }
 -- When ten requests miss the same entry, nginx sends one to the backend. The other nine wait for it, and check only twice a second.
@@ -22,23 +22,32 @@ local MIB = 1024 * 1024
 local SMALL_RESPONSE_BYTES = MIB
 -- With less free disk space than this, nothing is stored, because nginx closes the client's connection if a write fails.
 local MIN_FREE_BYTES = 64 * MIB
--- A response without a length is a live stream if its Content-Type matches one of these patterns.
-local STREAM_TYPES = {
-    "^text/event%-stream", "^multipart/x%-mixed", "ndjson", "jsonl", "json%-seq", "stream%+json",
-    "json%-stream", "eventstream", ";%s*stream=", "^application/grpc", "^application/connect%+",
+-- A response without a length is aborted if it outgrows the cache. So it is stored only if its media type matches one of these patterns,
+-- which stand for pages, scripts, styles, images, fonts, JSON, XML and plain text. Those are rarely large.
+local SMALL_TYPES = {
+    "^text/html$", "^text/plain$", "^text/css$", "[/-]javascript$", "/ecmascript$", "^image/", "[/+]json$", "[/+]xml$",
+    "^font/", "^application/font%-", "^application/x%-font%-", "^application/vnd%.ms%-fontobject$",
 }
+-- These patterns for Content-Type find the live streams among those types.
+local STREAM_TYPES = { "stream%+json", ";%s*stream=", "^application/grpc", "^application/connect%+" }
 
 -- Bypasses are kept in a per-worker cache (`memory`), which wants a configuration version and a size with each value. A bypass has neither.
 local NO_VERSION, NO_SIZE = 0, 0
 local NO_EXPIRY = 0 -- for the shared dict
 
-local function is_stream(content_type)
-    for _, pattern in ipairs(STREAM_TYPES) do
-        if find(content_type, pattern) then
+local function matches_any(text, patterns)
+    for _, pattern in ipairs(patterns) do
+        if find(text, pattern) then
             return true
         end
     end
     return false
+end
+
+local function is_likely_small(content_type, disposition)
+    local is_attachment = disposition ~= "" and not find(disposition, "^inline") -- also any unknown type (RFC 6266 section 4.2)
+    local media_type = match(content_type, "^[^;%s]*")
+    return not is_attachment and matches_any(media_type, SMALL_TYPES) and not matches_any(content_type, STREAM_TYPES)
 end
 
 --- @treturn table functions that take `lookup`, the cache state of a request:
@@ -128,9 +137,8 @@ function _M.new(deps)
             local disk_has_room = length <= SMALL_RESPONSE_BYTES or above_reserve > length
             return length <= max_entry_bytes and disk_has_room
         end
-        -- Without a length, store anything but a live stream, which might never end.
-        local content_type = get("upstream_http_content_type") or ""
-        if is_stream(content_type:lower()) then
+        local content_type, disposition = get("upstream_http_content_type") or "", get("upstream_http_content_disposition") or ""
+        if not is_likely_small(content_type:lower(), disposition:lower()) then
             return false
         end
         local buffering = get("upstream_http_x_accel_buffering") or "" -- a backend can also mark a stream with "X-Accel-Buffering: no"
@@ -153,6 +161,13 @@ function _M.new(deps)
     -- @tparam string|nil cache_status $upstream_cache_status; nil if the request bypassed the cache
     function self.on_response(lookup, cache_status)
         local revalidated = cache_status == "REVALIDATED"
+        local newer_control = revalidated and cache.revalidation_control(lookup)
+        if newer_control and freshness.forbids_storing(newer_control) then
+            -- The 304 has confirmed the body for this client. Its verdict replaces the stored one, also for the caches behind us.
+            ngx.header["Cache-Control"] = newer_control
+            self.invalidate(lookup.url)
+            return bypass_for(lookup, BYPASS_SECONDS)
+        end
         local status = status_for_cache(revalidated)
         if status == PARTIAL_CONTENT then
             -- A partial response is not stored. If the whole resource is too large for the cache, let further requests bypass it.
@@ -165,7 +180,7 @@ function _M.new(deps)
             return
         end
         local response = describe_response(status, revalidated)
-        local length = tonumber(get("upstream_http_content_length"))
+        local length = status == NO_CONTENT and 0 or tonumber(get("upstream_http_content_length"))
         local fresh_until, stale_while_revalidate, stale_if_error = freshness.of(lookup.conf, response, ngx.time())
         local gets_error_page = lookup.error_page_statuses and lookup.error_page_statuses[status]
         local is_storable = fresh_until and has_space_for(length) and not gets_error_page
