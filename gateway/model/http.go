@@ -71,7 +71,8 @@ type PoolSettings struct {
 // sends at that very moment would fail, and could not safely be retried.
 func DefaultHTTP() *HTTPSettings {
 	return &HTTPSettings{
-		HeaderBufferBytes: 1 << 10, LargeHeaderBufferBytes: 8 << 10, LargeHeaderBuffers: 4, HeaderTimeout: time.Minute,
+		// A large buffer holds a whole header line, so a value of 16 KiB needs room for its name.
+		HeaderBufferBytes: 1 << 10, LargeHeaderBufferBytes: 17 << 10, LargeHeaderBuffers: 4, HeaderTimeout: time.Minute,
 		KeepAliveTimeout: 75 * time.Second, KeepAliveRequests: 1000, MaxConcurrentStreams: 128,
 		ClientIPHeader: "X-Forwarded-For", LogEscape: "default",
 		TLS: TLSSettings{

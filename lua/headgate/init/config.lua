@@ -30,7 +30,9 @@ local _M = {
     odd_headers = false, -- whether nginx accepts header names such as X_User
     route_variables = false, -- whether the $headgate_route_* variables must be set
 
-    max_header_bytes = 8192, -- the longest header line of a request: http.largeHeaderBufferSize
+    -- The longest Cookie header that a login may cause. It follows http.largeHeaderBufferSize only if that is changed, because a CDN or
+    -- a load balancer in front often accepts no more than this.
+    max_header_bytes = 8192,
     reserved = nil, -- the dashboard's hostname, and the only namespace whose routes may serve it (reserved.lua)
 
     forwarding = {}, -- names of headers that only trusted proxies may send, in lower case

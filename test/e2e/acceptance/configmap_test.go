@@ -220,13 +220,13 @@ func TestConfigMapHeaders(t *testing.T) {
 		echoIngress("own", "custom-headers", "own"), entries{"X-Frame-Options": "SAMEORIGIN"}.asConfigMap("own"),
 		ingress("replies", "replies.test", "/", "Prefix", "auth"),
 	)
-	largeToken := "Authorization: " + strings.Repeat("t", 12<<10) // 12 KiB: too large for the default header buffers, but not for 16k
+	largeToken := "Authorization: " + strings.Repeat("t", 24<<10) // too large for the default header buffers, but not for 32k
 	g.expectResponse("http://plain.test/", "400", largeToken)
 	const odd = `a"; } \ {`                                                                 // would break nginx.conf if it were not escaped
 	responseHeaders := entries{"X-Frame-Options": "DENY", "X_Host": "$host$literal_dollar"} // $literal_dollar stands for a dollar sign
 	backendHeaders := entries{"X-Route": "${namespace}/$ingress_name", "X-Odd": odd, "x-forwarded-proto": "https", "X-Drop": ""}
 	g.setConfigMap(entries{
-		"large-client-header-buffers": "4 16k", "enable-underscores-in-headers": "true", "add-headers": "default/out",
+		"large-client-header-buffers": "4 32k", "enable-underscores-in-headers": "true", "add-headers": "default/out",
 		"proxy-set-headers": "default/in",
 		"hide-headers":      "X-Powered-By,Server", "global-allowed-response-headers": "X-Frame-Options",
 		"proxy-add-original-uri-header": "true", "generate-request-id": "false",

@@ -145,6 +145,8 @@ publish: {httpsPort: 8171}`)
 	} {
 		s.expectResponse(httpclient.Request{URL: url + target, Via: client}, want)
 	}
+	largeCookie := "Cookie: " + strings.Repeat("X", 16<<10) // the Huffman code of this letter has 8 bits
+	s.expectResponse(httpclient.Request{URL: url, Header: []string{largeCookie}, Via: client}, "a")
 	// A retry must send the request body again. The backend echoes the body of the last attempt.
 	for _, target := range []string{"retry", "h2c"} {
 		got := s.expectResponse(httpclient.Request{Method: "POST", URL: url + target + "?do=409,409", Body: "again", Via: client}, "200")

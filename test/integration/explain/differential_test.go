@@ -114,7 +114,7 @@ var (
 		"X-Forwarded-Host: a b", "X-Forwarded-Host: one.test, two.test", "X-Forwarded-For: 1.2.3.4", "Host: second.test",
 		"X-Headgate-Explain: {}", "X-Headgate-Sent: {}", "Upgrade: websocket", "X_Under: score", "Bad Header: x", ": empty",
 		"Expect: 100-continue",
-		"Cookie: " + strings.Repeat("c", 9000),
+		"Cookie: " + strings.Repeat("c", 18_000),
 	}
 )
 

@@ -416,7 +416,7 @@ func targetCases() []rawRequestCase {
 		newCase("code of Lua", "/%5D%5D..os.execute()", "200 one → one /%5D%5D..os.execute()"),
 		newCase("a named location", "/@headgate_profile_000000000000", "200 one → one /@headgate_profile_000000000000"),
 		newCase("a long path", "/"+strings.Repeat("a", 7000), "200 one → one "+shortenTarget("/"+strings.Repeat("a", 7000))),
-		newCase("a longer path", "/"+strings.Repeat("a", 9000), "414 → ", "closed → "),
+		newCase("a longer path", "/"+strings.Repeat("a", 18_000), "414 → ", "closed → "),
 		newCase("many elements", strings.Repeat("/a", 3500), "200 one → one "+shortenTarget(strings.Repeat("/a", 3500))),
 		newCase("many dots", "/"+strings.Repeat("a/../", 1500)+"admin",
 			"200 admin → admin "+shortenTarget("/"+strings.Repeat("a/../", 1500)+"admin")),
