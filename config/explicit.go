@@ -10,10 +10,11 @@ const (
 	NextUpstreamKey     = "upstreams.nextUpstream"
 	RequestBufferingKey = "ingressDefaults.proxyRequestBuffering"
 	GuardLoosePathsKey  = "guardLoosePaths"
+	StrictAnswersKey    = "upstreams.strictAnswers"
 )
 
 func keysWithExceptions() []string {
-	return []string{ReadTimeoutKey, NextUpstreamKey, RequestBufferingKey, GuardLoosePathsKey}
+	return []string{ReadTimeoutKey, NextUpstreamKey, RequestBufferingKey, GuardLoosePathsKey, StrictAnswersKey}
 }
 
 func (c Config) IsExplicitDefault(key string) bool { return slices.Contains(c.ExplicitDefaults, key) }

@@ -35,8 +35,8 @@ type Upstreams struct {
 	ReadTimeout Duration `mapstructure:"readTimeout" default:"60s" range:"1ms–576h"`
 
 	// Reject pod responses that nginx would forward without HTTP framing. An unexpected status below 200 becomes 502, and a response
-	// that is not HTTP closes the connection. Turn it on if a proxy or CDN in front of headgate shares HTTP/1.1 connections among tenants
-	// who do not trust each other. It uses about 2 % more CPU.
+	// that is not HTTP closes the connection. Without this key, the check is on if useForwardedHeaders and trustedProxies are set,
+	// because a proxy in front may share its connections among clients. It uses about 2 % more CPU.
 	StrictAnswers bool `mapstructure:"strictAnswers"`
 
 	// When a request is sent to another endpoint (proxy-next-upstream); off means never.
@@ -52,7 +52,7 @@ type Upstreams struct {
 	// (headgate.io/retry-budget).
 	RetryBudget string `mapstructure:"retryBudget" default:"20%" values:"1%–100%, or off"`
 
-	// Add non_idempotent to upstreams.nextUpstream: POST, LOCK and PATCH may reach two endpoints.
+	// Add non_idempotent to upstreams.nextUpstream: POST, LOCK, PATCH and unknown methods may reach two endpoints.
 	RetryNonIdempotent bool `mapstructure:"retryNonIdempotent"`
 
 	// Passive health checks: an endpoint that fails several times in a row gets no requests for a while. A Service can override this

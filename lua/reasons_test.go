@@ -39,7 +39,7 @@ func TestErrorsNameAKnownReason(t *testing.T) {
 	// separate statement, or lets telemetry/failures.lua determine the reason.
 	exemptPaths := strings.Fields(`listener/ telemetry/reason.lua route/responses.lua http/redirect.lua ffi/connection.lua
 		init/parts/certificates.lua init/phases/route.lua upstream/calls.lua upstream/balancer.lua
-		filter/clientcertificate/handler.lua`)
+		filter/clientcertificate/handler.lua http/respond.lua`)
 	for _, exempt := range exemptPaths {
 		if _, err := os.Stat("headgate/" + exempt); err != nil {
 			t.Errorf("an exempt file has moved: %v", err)

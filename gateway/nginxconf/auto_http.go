@@ -13,14 +13,10 @@ func (c conf) writeAutoHTTP(w *writer) {
 	}
 	// The only static server is a placeholder socket, because the Lua balancer chooses the endpoints.
 	c.writeKeepalivePool(w, literal("headgate_auto"), c.unavailableSocket)
-	plainPool := literal("headgate_auto")
-	// Upstreams with concurrency limits use separate pools, whose names start with "limited_". Their pool for plain HTTP is limited_http.
-	if c.hasConcurrencyLimits {
-		plainPool = "$headgate_auto_pool"
-		w.lines(`map $hg_pool $headgate_auto_pool { default headgate_auto; "~^limited_" limited_http; }`)
-	}
 	w.lines(
+		// A connection that must not be kept needs a pool without keepalive here too. A pool for a Windows login serves both protocols.
+		`map $hg_pool $headgate_auto_pool { default headgate_auto; "~^unkept_" unkept_http; "~^(?<headgate_lent>login\w+)" $headgate_lent; }`,
 		`map $hg_pool $headgate_auto_target { default ""; "~^[^/]*(?<headgate_behind_pool>/.*)" $headgate_behind_pool; }`,
-		`map $https $headgate_auto { default http://`+plainPool+`$headgate_auto_target; on https://$hg_pool; }`,
+		`map $https $headgate_auto { default http://$headgate_auto_pool$headgate_auto_target; on https://$hg_pool; }`,
 	)
 }

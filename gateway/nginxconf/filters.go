@@ -1,23 +1,47 @@
 package nginxconf
 
-import "slices"
+import (
+	"slices"
+
+	"headgate/gateway/model"
+)
 
 // The Lua code calls filters "steps".
 const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 
 func (c conf) writeFilterPhases(w *writer, p profile) {
 	if !p.Steps {
-		c.writeBufferingPhase(w, p)
+		c.writeOwnHeaderFilter(w, p)
 		return
 	}
 	w.lines(runFilters)
-	c.writeResponsePhasesWith(w, c.bufferingCall(p))
+	c.writeResponsePhasesWith(w, c.headerFilterCalls(p))
 	writeBodyFilter(w, p)
 	if p.Supervised {
 		writeRetryErrorPages(w, p)
 		return
 	}
 	writeErrorPages(w, p)
+}
+
+// headerFilterCalls returns the Lua calls that a profile needs in the header filter phase, apart from those of its filters. Each call ends
+// with a space, because it is concatenated with others.
+func (c conf) headerFilterCalls(p profile) literal {
+	var calls literal
+	if c.settings.BodySpaceBytes > 0 && p.buffersOnDisk() {
+		calls += "headgate.limit_buffering() "
+	}
+	if p.Tuning.Gzip == model.ToggleOn && !c.compressesGlobally() {
+		calls += obeyNoTransform
+	}
+	return calls
+}
+
+// Without calls of its own, a location inherits the header filter of its server.
+func (c conf) writeOwnHeaderFilter(w *writer, p profile) {
+	if calls := c.headerFilterCalls(p); calls != "" {
+		c.writeHeaderFilter(w, calls)
+	}
 }
 
 // writeResponsePhases writes the Lua hooks that run the filters in nginx's header_filter and log phases. They override the hooks of the

@@ -39,6 +39,9 @@ func (c conf) writeHeaderFilter(w *writer, locationCalls literal) {
 		calls += "headgate.set_headers() "
 	}
 	calls += locationCalls
+	if c.compressesGlobally() {
+		calls += obeyNoTransform
+	}
 	if calls != "" {
 		w.lines("header_filter_by_lua_block { " + calls + "}")
 	}

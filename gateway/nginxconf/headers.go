@@ -33,6 +33,9 @@ func (c conf) standardHeaders() []header {
 		{"X-Scheme", scheme}, {"X-Original-Forwarded-For", literal("$http_x_forwarded_for")},
 		{"X-Original-Forwarded-Host", literal("$http_x_forwarded_host")},
 		{"Proxy", literal(`""`)}, // an empty value removes the client's header, which prevents the httpoxy attack
+		// These belong to the client's connection. nginx itself removes Keep-Alive and TE. The headers that Connection names stay, or a client
+		// could remove those of a trusted proxy.
+		{"Proxy-Connection", literal(`""`)}, {"HTTP2-Settings", literal(`""`)},
 	}
 }
 
@@ -56,5 +59,13 @@ func writeRequestHeaders(w *writer, headers []header) {
 	upgrade := []header{{"Upgrade", literal("$headgate_upgrade")}, {"Connection", literal("$headgate_connection")}}
 	for _, h := range slices.Concat(headers[:1], upgrade, headers[1:]) {
 		w.directive("proxy_set_header", h.name, h.value)
+	}
+}
+
+// hideConnectionHeaders hides the response headers that belong to the backend's connection (RFC 9110 section 7.6.1). An HTTP/2 client must
+// reject a response that has one. nginx itself removes Connection, Keep-Alive and Transfer-Encoding.
+func hideConnectionHeaders(w *writer, module literal) {
+	for _, header := range []literal{"Upgrade", "Proxy-Connection", "TE"} {
+		w.lines(module + "_hide_header " + header + ";")
 	}
 }

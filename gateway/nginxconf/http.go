@@ -118,10 +118,15 @@ func (c conf) writeGlobalCompression(w *writer) {
 		enableModule("gzip", c.http.Gzip)
 		w.lines("gzip_proxied any;")
 	}
-	if c.usesBrotli || c.http.Gzip.Level > 0 {
+	if c.compressesGlobally() {
 		w.lines("gzip_vary on;")
 	}
 }
+
+func (c conf) compressesGlobally() bool { return c.usesBrotli || c.http.Gzip.Level > 0 }
+
+// obeyNoTransform comes last in a header filter, because a route's filters may set Cache-Control.
+const obeyNoTransform = literal("headgate.obey_no_transform() ")
 
 // tls13Ciphers are OpenSSL's default ciphers for TLS 1.3, reordered to put AES-128 first, as in our TLS 1.2 list. OpenSSL prefers AES-256,
 // which takes more CPU time. This order is used only if no cipher list is configured, because an administrator who has chosen ciphers may

@@ -6,8 +6,8 @@ import "headgate/gateway/model"
 //   - nginx must wait for the response after the client has left, because the pod usually keeps working on the request.
 //   - Some connections must not be kept alive, because servers such as Apache prefork spend a thread on each idle connection.
 //
-// So if any Service has limits, nginx.conf gets two additions. Each location gets a copy whose name ends in "_limited", and which waits for
-// the response. And there are two more pools (upstream blocks), which have no keepalive.
+// So if any Service has limits, each location gets a copy whose name ends in "_limited", and which waits for the response. For the second
+// need, Lua picks a pool (upstream block) without keepalive.
 
 func hasLimits(u *model.Upstream) bool { return u.Limits.PeerRequests > 0 || u.Limits.Requests > 0 }
 
@@ -42,13 +42,6 @@ func (c conf) writeConcurrencyLimitLocations(w *writer) {
 func writeIgnoreClientAbort(w *writer, module literal, p profile) {
 	if p.forConcurrencyLimits {
 		w.lines(module + "_ignore_client_abort on;")
-	}
-}
-
-func (c conf) writeLimitedPools(w *writer) {
-	if c.hasConcurrencyLimits {
-		writePoolWithoutKeepalive(w, "limited_http", c.unavailableSocket)
-		writePoolWithoutKeepalive(w, "limited_https", c.unavailableTLSSocket)
 	}
 }
 

@@ -23,7 +23,6 @@ func (c conf) renderFile(generation name) []byte {
 		writeRequestHeaders(w, c.backendHeaders())
 		w.lines("")
 		c.writePools(w)
-		c.writeAutoHTTP(w)
 		c.writeFirewallRules(w)
 		c.writeIncludes(w, HTTPContext)
 		if !c.private {
@@ -123,6 +122,7 @@ func (c conf) writeHTTPDefaults(w *writer) {
 	)
 	c.writeClientSettings(w)
 	c.writeGlobalCompression(w)
+	hideConnectionHeaders(w, "fastcgi") // In a server block, these lines would override those of an include file of this block.
 	w.lines(
 		"variables_hash_bucket_size 256;",
 		"variables_hash_max_size 2048;",

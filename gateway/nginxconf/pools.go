@@ -40,7 +40,18 @@ func (c conf) writePools(w *writer) {
 	}
 	c.writeDedicatedPools(w)
 	c.writeDynamicTLSPools(w)
-	c.writeLimitedPools(w)
+	c.writeAutoHTTP(w)
+	// nginx searches the pools in this order, so those that few requests need come last.
+	c.writeUnkeptPools(w)
+	c.writeLoginPools(w)
+}
+
+// These pools serve requests whose connection must not be reused, because of a concurrency limit or a Windows login.
+func (c conf) writeUnkeptPools(w *writer) {
+	writePoolWithoutKeepalive(w, "unkept_http", c.unavailableSocket)
+	writePoolWithoutKeepalive(w, "unkept_https", c.unavailableTLSSocket)
+	writePoolWithoutKeepalive(w, "unkept_grpc", c.unavailableHTTP2Socket)
+	writePoolWithoutKeepalive(w, "unkept_grpcs", c.unavailableTLSSocket)
 }
 
 // poolName returns the name of the i-th pool for plain HTTP, such as "03_http___". The Lua balancer computes the same names.
@@ -73,7 +84,7 @@ func (c conf) writeDedicatedPools(w *writer) {
 		switch {
 		case p.resolvedIdentity != nil && !seen[key]:
 			seen[key] = true
-			c.writeKeepalivePool(w, p.pool(), c.unavailableTLSSocket)
+			c.writeKeepalivePool(w, p.resolvedIdentity.pool(p.Protocol), c.unavailableTLSSocket)
 		case p.Protocol == model.ProtocolFastCGI && !seen[fastCGIKey]:
 			seen[fastCGIKey] = true
 			w.blockWithArgs("upstream", []value{fastCGIPool}, func() { writeLuaBalancer(w, c.unavailableSocket) })

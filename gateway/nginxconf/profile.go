@@ -195,17 +195,6 @@ func (p profile) setsOwnHeaders() bool {
 	return overridesHost || hasLuaFilters
 }
 
-// The name of a fixed upstream block is written as a constant, which saves nginx a lookup.
-func (p profile) pool() value {
-	switch {
-	case p.resolvedIdentity != nil:
-		return p.resolvedIdentity.pool(p.Protocol)
-	case p.Protocol == model.ProtocolFastCGI:
-		return fastCGIPool
-	}
-	return literal("$hg_pool")
-}
-
 // HTTP/2 has no Upgrade, and nginx always streams its bodies.
 func (c conf) writeGRPCProxy(w *writer, p profile) {
 	w.directive("grpc_buffer_size", join{number(p.BufferKiB()), literal("k")})
@@ -217,11 +206,11 @@ func (c conf) writeGRPCProxy(w *writer, p profile) {
 		w.directive("grpc_set_header", h.name, h.value)
 	}
 	if p.Protocol == model.ProtocolGRPC {
-		w.directive("grpc_pass", join{literal("grpc://"), p.pool()})
+		w.lines("grpc_pass grpc://$hg_pool;")
 		return
 	}
 	p.writeBackendTLS(w, "grpc")
-	w.directive("grpc_pass", join{literal("grpcs://"), p.pool()})
+	w.lines("grpc_pass grpcs://$hg_pool;")
 }
 
 func writeDefaultTimeouts(w *writer, module literal) {
@@ -305,6 +294,7 @@ func writeRetryConditions(w *writer, module literal, p profile) {
 	}
 	if p.RetryNonIdempotent {
 		conditions = append(conditions, literal("non_idempotent"))
+		w.lines("set $headgate_repeats_writes 1;") // for the methods that only Lua regards as not idempotent
 	}
 	w.directive(module+"_next_upstream", conditions...)
 }
@@ -451,5 +441,5 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 	for _, userParam := range p.resolvedFastCGI.params {
 		w.directive("fastcgi_param", userParam.name, userParam.value)
 	}
-	w.directive("fastcgi_pass", p.pool())
+	w.directive("fastcgi_pass", fastCGIPool)
 }

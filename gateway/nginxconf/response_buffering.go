@@ -25,17 +25,3 @@ func (c conf) reservesDiskForResponses() bool {
 	}
 	return c.defaultProfile.buffersOnDisk() || slices.ContainsFunc(c.profiles, profile.buffersOnDisk)
 }
-
-// The call ends with a space, because it is concatenated with other calls.
-func (c conf) bufferingCall(p profile) literal {
-	if c.settings.BodySpaceBytes > 0 && p.buffersOnDisk() {
-		return "headgate.limit_buffering() "
-	}
-	return ""
-}
-
-func (c conf) writeBufferingPhase(w *writer, p profile) {
-	if call := c.bufferingCall(p); call != "" {
-		c.writeHeaderFilter(w, call)
-	}
-}

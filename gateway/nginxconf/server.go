@@ -30,6 +30,8 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 		c.writeHSTSHeader(w)
 		c.offerHTTP3(w, l)
 	}
+	hideConnectionHeaders(w, "proxy")
+	w.lines("add_header Upgrade $headgate_pod_upgrade always;")
 	w.lines(stickyCookieDirective)
 	c.writeRouterPhase(w, l)
 	if c.logPhase {
@@ -62,7 +64,7 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 
 func (c conf) writeDefaultLocation(w *writer, locationName literal) {
 	w.blockWithArgs("location", []value{locationName}, func() {
-		c.writeBufferingPhase(w, c.defaultProfile)
+		c.writeOwnHeaderFilter(w, c.defaultProfile)
 		c.writeFullDiskPage(w, c.defaultProfile)
 		c.writeLocationBody(w, c.defaultProfile)
 	})
@@ -179,7 +181,13 @@ func (c conf) declareHSTSValue(w *writer) {
 	}
 	headerValue = append(headerValue, literal(`"`))
 	w.block("map $headgate_secure $headgate_hsts", func() {
-		w.lines(`default "";`)
+		w.lines(`default $headgate_pod_hsts;`, `0 "";`) // see http/hsts.lua
 		w.directive("1", headerValue)
 	})
+	// nginx joins repeated headers with commas, but only the first counts (RFC 6797 section 8.1). proxy_hide_header does not apply to gRPC and
+	// FastCGI, so their header needs no restoring.
+	w.lines(
+		`map $upstream_http_strict_transport_security $headgate_pod_hsts { "" ""; "~^(?<headgate_first_hsts>[^,]*)" $headgate_hidden_hsts; }`,
+		`map $hg_pool $headgate_hidden_hsts { default $headgate_first_hsts; "~^[^_]*_(?:grpc|fastcgi)" ""; }`,
+	)
 }

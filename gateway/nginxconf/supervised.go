@@ -78,7 +78,7 @@ func (c conf) writeRetryLocation(w *writer, p profile) {
 		if !p.forConcurrencyLimits {
 			w.lines("lua_check_client_abort on;")
 		}
-		c.writeResponsePhasesWith(w, c.bufferingCall(p))
+		c.writeResponsePhasesWith(w, c.headerFilterCalls(p))
 		writeBodyFilter(w, p)
 		writeRetryErrorPages(w, p)
 		c.enableFirewall(w, p)

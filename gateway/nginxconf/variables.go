@@ -11,7 +11,9 @@ func (c conf) declareVariables(w *writer) {
 		`map "" $hg_pool { default 00_http; }`,      // the name of the nginx upstream block; 00_http is the first of the numbered blocks
 		`map "" $headgate_upstream { default ""; }`, // the ID of the Service port
 		`map "" $headgate_policy { default ""; }`,   // the timeouts and retry limits
-		`map "" $headgate_cookie { default ""; }`,   // the sticky cookie
+		`map "" $headgate_repeats_writes { default ""; }`,
+		`map "" $headgate_login_protocol { default ""; }`,
+		`map "" $headgate_cookie { default ""; }`, // the sticky cookie
 		`map "" $headgate_cookie_path { default ""; }`,
 		`map "" $headgate_peer { default ""; }`,      // the load balancer's record of the attempts so far
 		`map "" $headgate_peer_host { default ""; }`, // the backend's Host header
@@ -34,6 +36,7 @@ func (c conf) declareVariables(w *writer) {
 			`$host$uri$request_uri$request_method$request_length$binary_remote_addr"`,
 		`    $headgate_declared { default `+
 			`"$headgate_cookie_path$headgate_peer$headgate_peer_host$headgate_log$headgate_server_addr$content_length`+
+			`$headgate_secure$headgate_login_protocol`+
 			`$http2$sent_http_content_length$upstream_response_length$upstream_http_content_length"; }`,
 		``,
 		`# HTTP/2 in the clear is no protocol to upgrade to (RFC 9113 section 3.1): behind such a tunnel, a`,
@@ -43,6 +46,8 @@ func (c conf) declareVariables(w *writer) {
 		`# connection of its own, and it hangs.`,
 		`map $server_protocol $headgate_upgrade_of_1 { default ""; HTTP/1.1 $http_upgrade; }`,
 		`map $headgate_upgrade $headgate_connection { default upgrade; "" ""; }`,
+		`# Only a client that has asked for an upgrade gets the peer's Upgrade header, with the statuses that need it.`,
+		`map $status:$headgate_upgrade $headgate_pod_upgrade { default ""; "~^(?:101|426):." $upstream_http_upgrade; }`,
 		`# Each headgate that sends a request out of the cluster adds its name (RFC 8586); what came through five ends.`,
 		`map $http_cdn_loop $hg_loop {`,
 		`    default "$http_cdn_loop, headgate";`,

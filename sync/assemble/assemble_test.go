@@ -309,6 +309,15 @@ func TestUpstreamDefaults(t *testing.T) {
 	if routing.BuildOptions(c).Settings.StrictAnswers {
 		t.Error("strict validation of responses is on by default")
 	}
+	behindProxy := c
+	behindProxy.UseForwardedHeaders, behindProxy.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
+	if !routing.BuildOptions(behindProxy).Settings.StrictAnswers {
+		t.Error("strict validation of responses is off behind a trusted proxy")
+	}
+	behindProxy.MarkExplicit(config.StrictAnswersKey)
+	if routing.BuildOptions(behindProxy).Settings.StrictAnswers {
+		t.Error("strictAnswers: false has no effect behind a trusted proxy")
+	}
 	upstreams.StrictAnswers = true
 	if !routing.BuildOptions(c).Settings.StrictAnswers {
 		t.Error("strict validation of responses is off although it is configured")

@@ -19,6 +19,7 @@ func proxyPiece() piece {
 		// The installed ModSecurity module works only with the machine's own nginx.
 		except("test/e2e/failures", "TestReasonsOfTheGateway/firewall-denied"),
 		job{pkg: "test/integration/applications"},
+		job{pkg: "test/e2e/intermediary"},
 		except(balancing, manyWorkersTest),
 		except("test/system/overload", "TestFullHostKeepsItsVIP TestConnectionsSpreadOverWorkers"),
 		only("test/e2e/nginx", nginxBuildTests+`

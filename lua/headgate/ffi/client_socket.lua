@@ -8,6 +8,7 @@ local C, cast, ffi_string = ffi.C, ffi.cast, ffi.string
 local _M = {}
 
 ffi.cdef "intptr_t ngx_connection_local_sockaddr(void *connection, void *text, uintptr_t port);"
+ffi.cdef "void ngx_http_update_location_config(void *request);"
 
 local REQUEST = ffi.typeof("headgate_request *")
 local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
@@ -39,12 +40,16 @@ function _M.destination()
     return bytes
 end
 
---- Make nginx close the connection after the current request. This backdates the connection, so that it exceeds
--- keepalive_time. nginx checks the age of the connection when the request enters a location.
+--- Make nginx send "Connection: close", and close the connection after the current request. This backdates the connection, so that it
+-- exceeds keepalive_time, and lets nginx check its age as if the request had entered its location again.
+--
+-- HTTP/2 and HTTP/3 need none of this: they close gracefully with GOAWAY, and a failed stream does not affect the others.
 function _M.end_keepalive()
     local tail = current_tail()
-    if tail then
+    local version = ngx.req.http_version()
+    if tail and version and version < 2 then
         tail.start_time = tail.start_time - VERY_LONG_MS
+        C.ngx_http_update_location_config(get_request())
     end
 end
 

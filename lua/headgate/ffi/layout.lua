@@ -9,6 +9,7 @@
 local bit = require "bit"
 local ffi = require "ffi"
 local challenges = require "headgate.ffi.challenges"
+local known_headers = require "headgate.ffi.known_headers"
 local structures = require "headgate.ffi.structures"
 local unbuffered = require "headgate.ffi.unbuffered"
 local find_upstream_handlers = require "headgate.ffi.upstream_handlers"
@@ -59,7 +60,7 @@ local NATIVE_H2C_VERSION = 1025001
 --- For each group of structures, whether our declarations match nginx. All values are false until check() has run.
 _M.fits = {
     variable = false, connection = false, cleanup = false, upstream = false, cache = false,
-    h2c = false, overload = false, challenges = false,
+    h2c = false, overload = false, challenges = false, headers = false,
 }
 
 --- The measured sizes and offsets of nginx's connection table. They are valid if fits.overload is true.
@@ -358,6 +359,10 @@ local GROUPS = {
     {
         name = "challenges", check = check_challenges,
         consequence = "a response gets only its last WWW-Authenticate line",
+    },
+    {
+        name = "headers", check = known_headers.check,
+        consequence = "requests use more CPU, and routes that compress may not cache a response with no-transform",
     },
     {
         name = "h2c", check = check_h2c, only_before_version = NATIVE_H2C_VERSION,

@@ -10,7 +10,6 @@ local _M = {}
 
 local IPPROTO_TCP, TCP_INFO, TCP_SYN_SENT = 6, 11, 2
 local FT_ERROR, FT_NON_IDEMPOTENT = 0x2, 0x4000 -- NGX_HTTP_UPSTREAM_FT_*
-local NOT_IDEMPOTENT = { POST = true, PATCH = true, LOCK = true }
 
 local tcp_info = ffi.new("struct { uint8_t state, ca_state, retransmits; }")
 local length = ffi.new("uint32_t[1]")
@@ -35,7 +34,7 @@ local function has_body(request)
 end
 
 --- Report whether the request's location allows a retry after a connection error in this phase, as ngx_http_upstream_next decides it.
-function _M.location_retries(request, phase)
+function _M.location_retries(request, phase, is_idempotent)
     local settings = find_settings(request)
     if not settings or settings.buffering > 1 or settings.request_buffering > 1 then -- Other values mean an unknown layout.
         return false
@@ -45,7 +44,7 @@ function _M.location_retries(request, phase)
         if settings.request_buffering == 0 and has_body(request) then
             return false
         end
-        if NOT_IDEMPOTENT[proxied.variable(request, "request_method")] then
+        if not is_idempotent then
             needed = needed + FT_NON_IDEMPOTENT
         end
     end

@@ -7,6 +7,8 @@ local _M = {}
 -- A ModSecurity rule in nginx.conf exempts a response with this header from the rules for responses.
 local OWN_RESPONSE_HEADER = "X-Headgate-Own-Response"
 
+local STATUSES_WITHOUT_BODY = { [204] = true, [304] = true }
+
 -- Sending headers never yields, so these describe the current request.
 local is_sending_headers, is_marked, failure_body = false, false, nil
 
@@ -23,10 +25,27 @@ function _M.ignore_preconditions(ngx)
     ngx.req.clear_header("If-Unmodified-Since")
 end
 
+--- With the header, nginx would respond to "Expect: 100-continue", even after the final response, and the client would send a body that
+-- nobody reads.
+function _M.ignore_expectation(ngx)
+    ngx.req.clear_header("Expect")
+end
+
+--- Before 0.10.27, lua-nginx-module leaves the request's body unread if the response has none. nginx then runs that body as the next
+-- request. Call this after the header filters, which may have changed the status.
+-- @treturn boolean false if the body is malformed, so that the connection must be closed
+local function discard_unread_body(ngx)
+    if STATUSES_WITHOUT_BODY[ngx.status] or ngx.req.get_method() == "HEAD" then
+        return (pcall(ngx.req.discard_body))
+    end
+    return true
+end
+
 --- Send a whole response, and end the request.
 -- @tparam string|nil content_type nil leaves the header as it is
 function _M.send(ngx, status, body, content_type)
     _M.ignore_preconditions(ngx)
+    _M.ignore_expectation(ngx)
     ngx.status = status
     if content_type then
         ngx.header["Content-Type"] = content_type
@@ -41,6 +60,9 @@ function _M.send(ngx, status, body, content_type)
     is_sending_headers, is_marked = false, false
     if not ok then
         error(err, 0)
+    end
+    if not discard_unread_body(ngx) then
+        return ngx.exit(ngx.ERROR)
     end
     ngx.print(failure_body or body)
     return ngx.exit(ngx.HTTP_OK) -- only ends the request; the status has already been sent

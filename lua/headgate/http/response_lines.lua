@@ -3,6 +3,7 @@ local add_header = require("ngx.resp").add_header
 local get_request = require("resty.core.base").get_request
 
 local challenges = require "headgate.ffi.challenges"
+local hsts = require "headgate.http.hsts"
 
 local _M = {}
 
@@ -11,6 +12,7 @@ local WWW_AUTHENTICATE = "www-authenticate"
 -- Call setter(name, value), with a workaround for WWW-Authenticate. nginx keeps a pointer to the existing line of that header. While the
 -- pointer is set, old versions of lua-nginx-module overwrite that line instead of adding another.
 local function write(setter, name, value)
+    hsts.on_replace(ngx, name)
     -- Comparing the lengths first avoids lower() for most headers.
     if #name ~= #WWW_AUTHENTICATE or name:lower() ~= WWW_AUTHENTICATE then
         return setter(name, value)
@@ -27,6 +29,12 @@ end
 --- A nil value removes all lines of the header.
 function _M.set(name, value)
     write(set_header, name, value)
+end
+
+--- Remove a header of the backend. Unlike set(), this keeps a header of that name that headgate adds itself.
+function _M.hide(name)
+    hsts.on_hide(ngx, name)
+    set_header(name, nil)
 end
 
 function _M.add(name, value)

@@ -7,15 +7,11 @@ local client_socket = require "headgate.ffi.client_socket"
 local _M = {}
 
 function _M.around(phase, deps)
-    local get, counters, own_load_number = deps.get, deps.counters, deps.load_number
+    local counters, own_load_number = deps.counters, deps.load_number
     return function(scheme)
         local is_replaced = counters:load() > own_load_number
         if is_replaced then
-            -- HTTP/2 and HTTP/3 do not need this, because they close gracefully with GOAWAY.
-            local protocol = get("server_protocol") or ""
-            if protocol:sub(1, #"HTTP/1.") == "HTTP/1." then
-                client_socket.end_keepalive()
-            end
+            client_socket.end_keepalive()
         end
         return phase(scheme)
     end

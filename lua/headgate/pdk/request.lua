@@ -261,13 +261,6 @@ local function add_modify_methods(request, deps)
         self.last_changes = self.last_changes or {}
         table.insert(self.last_changes, change)
     end
-
-    -- Suppress the default Strict-Transport-Security header, because the filter has set its own.
-    function request:replace_hsts()
-        if self.get("headgate_secure") == "1" then
-            ngx.var.headgate_secure = ""
-        end
-    end
 end
 
 --- Add the methods that end a request or send it elsewhere. Those that send a response return true, except for fail().
@@ -298,7 +291,6 @@ local function add_response_methods(request, deps)
     -- Respond with the given body.
     function request.respond(_, status, reason, body, content_type)
         reasons.set_if_error(ngx, status, reason)
-        ngx.req.clear_header("Expect") -- otherwise nginx would ask the client for a request body that nobody reads
         respond.send(ngx, status, body, content_type)
         return true
     end

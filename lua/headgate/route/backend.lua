@@ -43,6 +43,7 @@ function _M.new(context, deps)
     local ngx = context.ngx
     local var = ngx.var
     local get = context.variables.get
+    local set = context.variables.set
     local body_length = context.variables.body_length
     local config = context.config
     -- A "profile" is a named nginx location with its own proxy settings. A route without a profile is served from "location /".
@@ -111,6 +112,13 @@ function _M.new(context, deps)
         if get("headgate_connection") == "" then
             var.headgate_connection = "close"
         end
+    end
+
+    --- The maps of these variables give empty results unless the client asks for an upgrade. Setting them saves nginx that work.
+    local function skip_upgrade_maps()
+        set("headgate_upgrade", "")
+        set("headgate_connection", "")
+        set("headgate_pod_upgrade", "")
     end
 
     function self.forward(host, route, captures, path, scheme, matched_version, r)
@@ -203,10 +211,6 @@ function _M.new(context, deps)
         if route.rewrite and not snippet_has_set_path then
             target = rewrite_target(route, captures, path) or nil
         end
-        local must_close = must_close_connection(upstream.runtime)
-        if must_close then
-            announce_close()
-        end
         local lacks_upgrade = r and r.lacks_upgrade
         if not r then
             -- Remove the forwarding headers that the client may have forged. Usually nginx.conf clears the well-known ones, and
@@ -216,9 +220,15 @@ function _M.new(context, deps)
             lacks_upgrade = remove_forged(cleared_by_nginx)
             set_request_id()
         end
-        -- A request that X-Accel-Redirect has restarted was counted at its first dispatch.
-        if metrics and not lacks_upgrade and not handover.upstream() then
+        local is_upgrade = not lacks_upgrade and (get("headgate_upgrade") or "") ~= ""
+        if not is_upgrade then
+            skip_upgrade_maps()
+        elseif metrics and not handover.upstream() then -- a restarted request was counted at its first dispatch
             metrics:track_upgrade()
+        end
+        local must_close = must_close_connection(upstream.runtime)
+        if must_close then
+            announce_close()
         end
         if body_bytes < 0 and route.maxBody then
             route = copy_with_body_limit(route)
@@ -230,7 +240,6 @@ function _M.new(context, deps)
             -- Say which responses get the longer timeout: "unsized" means all responses without a Content-Length. If the user has set a
             -- timeout (fixedTimeout), only event streams get it.
             handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
-            local is_upgrade = not lacks_upgrade and (get("headgate_upgrade") or "") ~= ""
             if is_upgrade then
                 balancer_settings = TUNNEL_POLICY_PREFIX .. (balancer_settings or "")
             end
@@ -259,6 +268,9 @@ function _M.new(context, deps)
         end
         -- Pass an empty route, and nil for the balancer's settings, so that the original route's settings do not apply.
         dispatch({}, upstream, upstream_id, target, r, nil, must_close_connection(upstream.runtime))
+        if context.isolate_login then
+            context.isolate_login()
+        end
         return true
     end
 

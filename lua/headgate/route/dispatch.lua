@@ -22,6 +22,7 @@ function _M.new(context)
     local loaded_profiles = context.config.profiles
     local has_access_log = context.config.access_log
     local handover = context.handover
+    local isolate_login = context.isolate_login
     local send_error = context.responses.send_error
 
     local function expand_host(text)
@@ -73,7 +74,10 @@ function _M.new(context)
         local pool = single_use_pool or pool_for(upstream, route.pool)
         set("hg_pool", proxy_pass_argument(pool, target))
         if already_in_location then
-            return
+            return -- The filters may still change the pool and the headers, so filters.lua isolates a login.
+        end
+        if isolate_login then
+            isolate_login(route, upstream_id)
         end
         if location_suffix then
             profile = (profile or DEFAULT_PROFILE) .. location_suffix

@@ -262,7 +262,13 @@ function _M.new(deps)
             return reject_after_checks(r, "a filter has changed the path or the method, "
                 .. "so the request no longer matches the policy's except list")
         end
-        if not responded and plan.ready then
+        if responded then
+            return
+        end
+        if router_functions.isolate_login then
+            router_functions.isolate_login(route)
+        end
+        if plan.ready then
             plan.ready(r)
         end
     end

@@ -14,6 +14,7 @@
 local address_list = require "headgate.http.address_list"
 local explain = require "headgate.route.explain"
 local forwarding = require "headgate.http.forwarding"
+local hsts = require "headgate.http.hsts"
 local reasons = require "headgate.telemetry.reason"
 local span = require "headgate.ffi.span"
 local template = require "headgate.pdk.template"
@@ -55,7 +56,6 @@ function _M.build(decoded)
         headers[i] = {
             name = name,
             expand_value = template.compile(value, VARIABLE_READERS),
-            is_hsts = lower(name) == "strict-transport-security",
         }
     end
     return {
@@ -192,16 +192,13 @@ function _M.header_filter(deps)
         for _, name in ipairs(rules.headers_to_hide) do
             if is_proxied or lower(name) == "server" then
                 ngx.header[name] = nil
+                hsts.on_hide(ngx, name)
             end
         end
         for _, header in ipairs(rules.headers_to_set) do
             local value = header.expand_value(get)
             ngx.header[header.name] = value ~= "" and value or nil
-            -- The administrator's Strict-Transport-Security header replaces the default one. nginx.conf adds the default while
-            -- $headgate_secure is "1", so clear that variable.
-            if header.is_hsts and get("headgate_secure") == "1" then
-                ngx.var.headgate_secure = ""
-            end
+            hsts.on_replace(ngx, header.name)
         end
     end
 end

@@ -30,6 +30,7 @@ function _M.new(context, deps)
     local find_header = context.headers.find
     local explain = context.explain
     local has_room = context.shedding and context.shedding.admit_to_filters
+    local isolate_login = context.isolate_login
     local filters = deps.filters
     local ambiguity = deps.ambiguity
     local forward = deps.backend.forward
@@ -53,6 +54,7 @@ function _M.new(context, deps)
         redirect_to_https = responses.redirect_to_https, redirect_to_origin = responses.redirect_to_origin,
         forward = forward, divert = deps.backend.divert,
         note = explain and explain.note,
+        isolate_login = isolate_login and function(route) isolate_login(route, context.handover.upstream()) end,
     }
 
     local function new_request(host, route, captures, path, scheme, stamp)

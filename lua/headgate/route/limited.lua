@@ -78,10 +78,10 @@ function _M.new(config, upstreams)
     -- @treturn string|nil nil if the protocol is neither HTTP nor HTTPS, and so has no such pool
     function self.pool(route)
         if not route.pool then
-            return "limited_http"
+            return "unkept_http"
         end
         if find(route.pool, "_https", 1, true) then
-            return "limited_https"
+            return "unkept_https"
         end
         return nil
     end

@@ -12,6 +12,7 @@
 --   shedding   rejects requests under overload (overload/shedding.lua); nil for requests that are never shed
 --   limited    picks locations for concurrency limits (limited.lua); nil if there are no limits, and for `headgate explain`
 --   uploads    decides whether to stream a body (uploads.lua); nil for `headgate explain`
+--   isolate_login  gives a Windows login a connection of its own (upstream/windows_login.lua); nil for `headgate explain`
 --   responses  sends errors and redirects (responses.lua)
 --   headers    has the functions remove_forged, find and set_request_id, which work on request headers
 --   metrics    counts requests (telemetry/metrics.lua); nil to count nothing

@@ -4,12 +4,13 @@
 local as_span = require("headgate.ffi.span").of
 local reasons = require "headgate.telemetry.reason"
 local redirect = require "headgate.http.redirect"
-local respond = require("headgate.http.respond").send
+local respond = require "headgate.http.respond"
 local rewrite = require "headgate.http.rewrite"
 local spelling = require "headgate.http.spelling"
 
 local _M = {}
 
+local NO_CONTENT, FIRST_STATUS_WITH_PAGE = 204, 300
 local BODIES = {
     [400] = "400 Bad Request\n",
     [403] = "403 Forbidden\n",
@@ -25,27 +26,23 @@ function _M.new(deps)
     local get = deps.get
     local send_redirect = redirect.sender(deps)
 
-    --- With the header, nginx would respond to "Expect: 100-continue", and the client would send a body that nobody reads.
-    local function clear_expect_header()
-        if get("http_expect", as_span) then
-            ngx.req.clear_header("Expect")
-        end
-    end
-
     --- @tparam table|nil r the request object of the route's filters, which may provide a custom error page
     -- @tparam string|nil text replaces the usual body
     local function send_error(status, reason, retry_after, r, text)
         reasons.set_if_error(ngx, status, reason)
         local body = text or BODIES[status]
-        clear_expect_header()
         if retry_after then
             ngx.header["Retry-After"] = retry_after
         end
+        if status < FIRST_STATUS_WITH_PAGE and status ~= NO_CONTENT then -- ngx.exit would respond from Lua, without the care of send()
+            return respond.send(ngx, status, body or "")
+        end
         local has_custom_page = r and r.intercepts and r.intercepts[status]
         if not body or has_custom_page then
+            respond.ignore_expectation(ngx)
             return ngx.exit(status) -- nginx's own page, or error_page
         end
-        return respond(ngx, status, body, "text/plain; charset=utf-8")
+        return respond.send(ngx, status, body, "text/plain; charset=utf-8")
     end
 
     --- Respond with 503 because the backend cannot take the request. If the route has a response cache, send nothing yet, because the cache

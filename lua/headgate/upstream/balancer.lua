@@ -12,6 +12,7 @@
 --   * The current peer, such as "10.0.0.1:80". The log phase decrements that peer's count of requests in flight.
 --   * A suffix, if the balancer has given up. It says which status the client gets. For example, "t-" stands for a timeout, and so for 504.
 local give_up_status = require "headgate.upstream.give_up_status"
+local is_idempotent = require("headgate.http.methods").is_idempotent
 local route_policy = require "headgate.upstream.route_policy"
 local selection = require "headgate.upstream.selection"
 local try_history = require "headgate.upstream.try_history"
@@ -47,6 +48,10 @@ local TRY_FAILED, RETRYABLE_RESPONSE = "failed", "next"
 -- A metatable for a set of tried addresses. With it, every address counts as tried, unless the set has the value false for it.
 local ALL_TRIED = { __index = function() return true end }
 
+local function all_but(address)
+    return setmetatable({ [address] = false }, ALL_TRIED)
+end
+
 local function short_connect_timeout(upstream, policy)
     local short_timeout = upstream.reconnect
     if not short_timeout or policy.tries <= 1 or policy.full_connect_timeout then
@@ -69,17 +74,21 @@ end
 --   policy_tries      optional; applies the "advanced settings" that only some routes have, in addition to their policy: retries with
 --                     back-off, session persistence and backend TLS. See policy/tries.lua.
 --   claim             optional; function() returns the upstream's ID for a request that has missed the response cache; see cached.lua
+--   logins            optional; lends pools to Windows logins; see windows_login.lua
 --   timeout_is_final  optional; function() reports that the current request must not be retried after a read timeout
 function _M.new(deps)
     local ngx, get, api = deps.ngx, deps.get, deps.api
     local state, upstreams, routed_upstream = deps.state, deps.upstreams, deps.handover.upstream
     local spare_try, advanced_settings = deps.spare, deps.policy_tries or {}
+    local logins = deps.logins or {}
     -- The cache stays small, because policies come only from pushed routes, and most routes share them.
     local policies = { [""] = DEFAULT_POLICY }
     -- The context that the algorithms' pick() reads: `any` allows blocked peers, `tried` is the set of addresses to avoid, `key` is
     -- the text to hash, and `cluster` restricts the choice to one cluster. The session affinity sets the last two.
     -- One table serves all requests, because the phase cannot yield. It has all fields from the start, or each request would resize it.
     local ctx = { any = false, tried = false, key = false, cluster = false }
+    -- The pool that the current request has borrowed for a Windows login, if any. Like ctx, it serves all requests.
+    local loan
 
     local function policy_of(runtime)
         if not runtime.policies then -- The router sets this flag when it first sends a request with a policy to this upstream.
@@ -107,6 +116,9 @@ function _M.new(deps)
             ngx.log(ngx.ERR, "endpoint ", peer.address, " of ", routed_upstream(), ": ", err)
             return
         end
+        if loan then
+            loan.address = peer.address
+        end
         if runtime.counts_per_peer then
             ngx.var.headgate_peer = runtime:mark(peer, mark or get("headgate_peer") or "")
         end
@@ -128,8 +140,15 @@ function _M.new(deps)
             ngx.log(ngx.ERR, "client sent too large chunked body: ", length, " bytes")
             return give_up(get("headgate_peer") or "", CONTENT_TOO_LARGE)
         end
-        ctx.tried, ctx.key = nil, nil
-        local peer = acquire_peer(upstream, ctx)
+        local peer
+        if loan and loan.address then -- both steps of a login must reach the same peer
+            ctx.tried, ctx.key = all_but(loan.address), nil
+            peer = acquire_peer(upstream, ctx)
+        end
+        if not peer then
+            ctx.tried, ctx.key = nil, nil
+            peer = acquire_peer(upstream, ctx)
+        end
         if not peer then
             -- No peer is available. Normally, returning without a peer is enough: nginx then uses the pool's local fallback server, which
             -- responds with 503. If the route uses TLS to its backend, the client gets a 502 instead.
@@ -193,7 +212,7 @@ function _M.new(deps)
             ctx.tried = tried
         else
             -- A route with one try forbids other peers, so treat every address as tried except the last one.
-            ctx.tried = setmetatable({ [last_address] = false }, ALL_TRIED)
+            ctx.tried = all_but(last_address)
         end
         ctx.key = nil
         local peer = acquire_peer(upstream, ctx)
@@ -232,6 +251,10 @@ function _M.new(deps)
         local policy = policy_of(runtime)
         local out_of_time = policy.total and try_history.sum_response_times(get("upstream_response_time")) >= policy.total
         local unsent_tries, last_unsent = try_history.count_unsent_tries(get("upstream_bytes_sent"))
+        -- nginx protects only POST, PATCH and LOCK from being sent twice. $headgate_repeats_writes is set where the route allows that.
+        if not last_unsent and not is_idempotent(get("request_method")) and get("headgate_repeats_writes") ~= "1" then
+            return give_up(mark, status)
+        end
         -- After a read timeout, the pod has the request and may still be working on it. By default, a request on a Gateway API route is
         -- then not repeated (timeout_is_final), unless the pod has since left the upstream.
         local was_read_timeout = status == GATEWAY_TIMEOUT and not last_unsent
@@ -365,6 +388,12 @@ function _M.new(deps)
         local upstream = upstreams:get(id, state:stamp()) or upstreams:last(id)
         if not upstream or upstream.count == 0 then
             return
+        end
+        if logins.used then
+            loan = logins.begin_try()
+            if loan == false then
+                return give_up(get("headgate_peer") or "", UNAVAILABLE)
+            end
         end
         local failure, status = api.get_last_failure()
         local dropped = failure and was_dropped(failure, status)

@@ -4,6 +4,7 @@
 local buffer = require "string.buffer"
 local encode = require("headgate.http.text").encode
 local ffi = require "ffi"
+local is_login = require("headgate.http.login_token").is_login
 local new_table = require "table.new"
 
 local C, ffi_string = ffi.C, ffi.string
@@ -40,8 +41,20 @@ _M.NOT_PASSED = {
 
 local out, target_copy = buffer.new(), buffer.new()
 
+local AUTHORIZATION, COLON = "authorization: ", (":"):byte()
+local has_login = false -- whether the head in `out` has the token of a Windows login
+-- A head cannot have a field for this, because a socket sends only tables that are plain lists.
+local heads_with_login = setmetatable({}, { __mode = "k" })
+
+local function is_login_line(line, length)
+    local value_start = #AUTHORIZATION
+    return length > value_start and line[value_start - 2] == COLON and is_login(line + value_start, length - value_start)
+        and lower(ffi_string(line, value_start)) == AUTHORIZATION
+end
+
 local function end_field(start, kind)
     local length = #out - start
+    has_login = has_login or is_login_line(out:ref() + start, length)
     out:put(kind.terminator)
     -- The terminator is itself a forbidden character. So if the field is clean, strcspn stops exactly at the terminator. If it stops
     -- earlier, take the whole text out of the buffer with get(), and write it back with the field encoded.
@@ -80,6 +93,7 @@ end
 
 --- The target, a string or a string.buffer, gets a leading slash if it has none.
 function _M.begin(method, target, host)
+    has_login = false
     out:reset():put(method)
     end_field(0, METHOD_OR_TARGET)
     local start = #out
@@ -113,7 +127,15 @@ function _M.finish()
     for i = 1, math.ceil(#out / MAX_PIECE_BYTES) do
         pieces[i] = out:get(MAX_PIECE_BYTES)
     end
+    if has_login then
+        heads_with_login[pieces] = true
+    end
     return pieces
+end
+
+--- Report whether a result of finish() may log its connection in, which must then serve no other request.
+function _M.has_login(head)
+    return heads_with_login[head] == true
 end
 
 return _M

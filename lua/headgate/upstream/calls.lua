@@ -88,6 +88,7 @@ function _M.server(deps)
         ngx.req.clear_header("X-Headgate-Call")
         handover.set_upstream(upstream_id)
         ngx.var.hg_pool = pool_name
+        deps.isolate_login()
         return ngx.exec("@" .. profile)
     end
 

@@ -2,7 +2,9 @@
 -- It speaks HTTP/1.1 over a cosocket, so the worker serves other requests while it waits. It never resolves a name. It connects only to
 -- peers (endpoints) that the daemon has sent, and the daemon has already checked those against its list of forbidden addresses.
 local buffer = require "string.buffer"
+local has_login = require("headgate.upstream.call_head").has_login
 local http_body = require "headgate.upstream.client_body"
+local is_idempotent = require("headgate.http.methods").is_idempotent
 local pick = require("headgate.upstream.selection").pick
 local SHORT_STRING_BYTES = require("headgate.upstream.call_head").MAX_PIECE_BYTES
 local response_head = require "headgate.upstream.answer_head"
@@ -136,8 +138,13 @@ local function read_or_discard_body(call, response, input)
     return bytes_read == content_length
 end
 
+--- A connection that carries a Windows login is neither taken from a pool nor put into one.
+local function keepalive_of(request)
+    return not has_login(request.head) and request.keepalive
+end
+
 local function end_of_head(request)
-    local ending = request.keepalive and "\r\n" or "Connection: close\r\n\r\n"
+    local ending = keepalive_of(request) and "\r\n" or "Connection: close\r\n\r\n"
     local length = request.length -- only given for a streamed body
     if not length and request.body then
         length = #request.body
@@ -181,7 +188,7 @@ end
 
 local function exchange(call, reuse_count)
     local socket, request = call.socket, call.request
-    local keepalive = request.keepalive
+    local keepalive = keepalive_of(request)
     local ok, err = true, nil
     if request.tls and reuse_count == 0 then
         -- Like nginx's proxy_pass, this does not verify the certificate. The pattern requires a letter, so it gives nil for an IP address,
@@ -235,7 +242,8 @@ local connect_options_by_peer = setmetatable({}, { __mode = "k" })
 --   pool                the name of the connection pool. The caller passes the whole table to socket:connect, which reads only this field.
 --   max_idle, tls_host  the values from which `pool` was built, to recognize a cached table that does not fit the request
 local function connect_options(peer, request)
-    local max_idle = request.keepalive and request.keepalive.size or 0
+    local keepalive = keepalive_of(request)
+    local max_idle = keepalive and keepalive.size or 0
     local tls_host = request.tls and request.host or ""
     local options = connect_options_by_peer[peer]
     if not options or options.max_idle ~= max_idle or options.tls_host ~= tls_host then
@@ -251,7 +259,7 @@ end
 
 -- The peer may already have received the request.
 local function may_repeat(request, reason)
-    return reason ~= "timeout" and (request.repeatable or not request.body)
+    return reason ~= "timeout" and (request.repeatable or (not request.body and is_idempotent(request.method)))
 end
 
 --- Send the request to an internal nginx server (calls.lua), which picks a peer and proxies the request to it. This detour is for what a
@@ -349,7 +357,7 @@ end
 --   wanted      the set of response headers to keep; nil keeps all
 --   body        a string, or a function that returns chunks and then nil
 --   length      the size of a body that is a function
---   repeatable  true if the request may be sent again although it has a body
+--   repeatable  true if the request may be sent again, whatever its method and its body
 --   max_response_bytes  read up to this many bytes of the response body into response.body
 --   sink        together with max_response_bytes: a function that receives the body in pieces instead; see client_body.lua
 --   through     if set, the internal nginx server proxies the request, as is needed for HTTP/2 and for verified TLS

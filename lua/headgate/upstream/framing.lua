@@ -28,6 +28,8 @@ function _M.new(deps)
             -- After an HTTP/0.9 response, nginx sends no headers, not even for an error page. So close the connection, with ngx.ERROR.
             return reasons.exit(ngx, ngx.ERROR, "invalid-response")
         end
+        -- nginx drops the connection after it has replaced a response, so the client must not send another request on it.
+        deps.end_keepalive()
         return reasons.fail_in_header_filter(ngx, BAD_GATEWAY, "invalid-response")
     end
 end

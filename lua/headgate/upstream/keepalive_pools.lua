@@ -46,4 +46,16 @@ function _M.for_profile(upstream, profile_pool)
     return name
 end
 
+--- The protocol is the second word in the name of a pool, such as "07_http__" or "headgate_grpcs_unkept".
+-- @treturn string "http", "https", "grpc", "grpcs" or "fastcgi"; "any" for a pool of windows_login.lua
+function _M.protocol(pool)
+    return pool:match("^%w+_(%l+)") or "http"
+end
+
+--- Return the pool that has the same protocol, and never reuses a connection.
+function _M.without_keepalive(pool)
+    local protocol = _M.protocol(pool)
+    return protocol == "fastcgi" and pool or "unkept_" .. protocol -- the pool for FastCGI has no keepalive anyway
+end
+
 return _M

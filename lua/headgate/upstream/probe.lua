@@ -1,6 +1,8 @@
 --- Sends the probe with which hang_detector.lua checks whether a peer (endpoint) still responds. The content
 -- of the response does not matter: a 404, a TLS alert or a closed connection all show that the
 -- application is running. Accepting the connection does not, because the kernel does that.
+local keepalive_pools = require "headgate.upstream.keepalive_pools"
+
 local _M = {}
 
 -- This is longer than the time for which hang_detector.lua waits for the result.
@@ -22,9 +24,12 @@ function _M.target(get)
     if host == "" then
         host = get("host") or ""
     end
+    local protocol = keepalive_pools.protocol(get("hg_pool") or "")
+    if protocol == "any" then
+        protocol = get("headgate_login_protocol")
+    end
     return {
-        -- The protocol is the second word in the name of the request's keepalive pool, such as "07_http__" or "headgate_grpcs_unkept".
-        protocol = (get("hg_pool") or ""):match("^%w+_(%l+)") or "http",
+        protocol = protocol,
         -- The host is copied into the probe, so it may contain only the characters of a hostname or an address.
         host = host:match("^[%w_.:%[%]-]+$") or "localhost",
     }
@@ -53,12 +58,13 @@ local function exchange(socket, target)
     if not sent then
         return err
     end
-    local _, receive_err = socket:receiveany(4096)
-    return receive_err
+    local reply, receive_err = socket:receiveany(4096)
+    return receive_err, reply
 end
 
 --- This yields.
 -- @treturn string "responded", "timeout", or "failed" if no connection could be made
+-- @treturn string|nil the first bytes of the reply
 function _M.send(tcp, address, target)
     local ip, port = address:match("^(.*):(%d+)$")
     local socket = tcp()
@@ -67,9 +73,9 @@ function _M.send(tcp, address, target)
     if not connected then
         return err == "timeout" and "timeout" or "failed"
     end
-    err = exchange(socket, target)
+    local exchange_err, reply = exchange(socket, target)
     socket:close()
-    return err == "timeout" and "timeout" or "responded"
+    return exchange_err == "timeout" and "timeout" or "responded", reply
 end
 
 return _M

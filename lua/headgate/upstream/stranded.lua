@@ -3,6 +3,7 @@
 -- paused, so waiting is better than an error.
 local route_policy = require "headgate.upstream.route_policy"
 local client = require "headgate.upstream.client"
+local is_idempotent = require("headgate.http.methods").is_idempotent
 local proxied = require "headgate.ffi.proxied_requests"
 local reset = require("headgate.ffi.download").reset
 local stalled = require "headgate.ffi.stalled"
@@ -39,9 +40,10 @@ function _M.new(deps)
         if not phase then
             return false
         end
-        local is_retried = deps.policy_tries.will_retry(request_key, phase == "sending", proxied.variable(request, "request_method"))
+        local method = proxied.variable(request, "request_method")
+        local is_retried = deps.policy_tries.will_retry(request_key, phase == "sending", method)
         if is_retried == nil then
-            is_retried = stalled.location_retries(request, phase) and has_try_left(request)
+            is_retried = stalled.location_retries(request, phase, is_idempotent(method)) and has_try_left(request)
         end
         if is_retried and is_replaced(upstream_id, proxied.peer_address(request)) then
             reset(connection)

@@ -9,11 +9,4 @@ describe("headers", function()
         assert.same({ ["x-a"] = "a.test", ["x-b"] = "1,2" }, result.sent)
         assert.equal("inner", result.var.headgate_peer_host)
     end)
-
-    it("replaces nginx's own Strict-Transport-Security", function()
-        local result = run_filter({ response_headers = { set = { { "Strict-Transport-Security", "x" } } } },
-            { var = { headgate_secure = "1" } })
-        assert.same({ ["Strict-Transport-Security"] = "x" }, result.header)
-        assert.equal("", result.var.headgate_secure) -- nginx adds its own header only if this is set
-    end)
 end)

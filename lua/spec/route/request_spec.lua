@@ -38,6 +38,7 @@ local function run(options)
         exec = function(to) result.exec = to end,
         escape_uri = function(s) return s end,
         req = {
+            get_method = function() return "GET" end,
             set_uri = function(path) result.uri = path end,
             set_uri_args = function(args) result.args = args end,
             clear_header = function(name) result.cleared[name] = true end,
@@ -145,10 +146,10 @@ describe("request", function()
         assert.equal("u", run(options).var.headgate_upstream)
     end)
 
-    it("reports a request to the metrics only once, even if it is routed again", function()
+    it("reports an upgrade to the metrics only once, even if it is routed again", function()
         local opened = 0
         local options = {
-            var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
+            var = { host = "h", http_host = "h", headgate_upgrade = "websocket" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", label = "l" },
             metrics = { track_upgrade = function() opened = opened + 1 end },
         }
@@ -340,11 +341,7 @@ describe("request", function()
     end)
 
     it("clears Expect on a rejected request, so that the client sends no body", function()
-        local function cleared(expect)
-            return run({ var = { host = "h", http_host = "h", http_expect = expect } }).cleared.Expect
-        end
-        assert.is_true(cleared("100-continue"))
-        assert.is_nil(cleared(nil))
+        assert.is_true(run({ var = { host = "h", http_host = "h", http_expect = "100-continue" } }).cleared.Expect)
     end)
 
     it("redirects http, not https", function()

@@ -107,10 +107,12 @@ return function(filter_configs, options)
         response = {
             add = function(name, value) result.header[name] = value end,
             set = function(name, value) result.header[name] = value end,
+            hide = function(name) result.header[name] = nil end,
             edit = function(edits) result.edits = edits end,
         },
     }
     deps.builtin.tries = deps.builtin.tries or {}
+    deps.builtin.draw_backend = deps.random
     deps.stores = stores.new()
     function deps.send(_, call)
         result.calls[#result.calls + 1] = call

@@ -75,6 +75,7 @@ describe("balancer", function()
         }
         calls.var = {
             headgate_policy = request.policy or "", upstream_addr = request.addr,
+            request_method = "GET",
             upstream_bytes_sent = request.sent, upstream_bytes_received = request.received or "0 : ",
             upstream_header_time = request.header_time or "- : ", headgate_peer = request.mark or "",
             upstream_response_time = request.times or "0.001 : -",

@@ -13,6 +13,7 @@ describe("framing", function()
                 exit = function(c) code = c end,
             },
             status = function() return status end,
+            end_keepalive = function() end,
             handover = fixture.handover(),
             get = function(name) return variables[name] end,
         })

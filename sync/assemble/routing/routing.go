@@ -92,7 +92,7 @@ func Settings(c config.Config) model.Settings {
 		Tracing:               c.Tracing.Sampling(),
 		ACME:                  c.ACME.Enabled(),
 		ACMEByTLS:             c.ACME.Enabled() && c.ACME.Challenge == config.TLSALPN01,
-		StrictAnswers:         c.Upstreams.StrictAnswers,
+		StrictAnswers:         needsStrictAnswers(c),
 		// Only routes in the dashboard's namespace may serve its hostname.
 		ReservedHost:       dashboard(c.Dashboard).Host,
 		ReservedFor:        dashboard(c.Dashboard).Service.Namespace,
@@ -102,6 +102,12 @@ func Settings(c config.Config) model.Settings {
 		HTTP:               httpSettings(c),
 		Rules:              globalRules(c),
 	}
+}
+
+// A proxy that sends forwarded headers may reuse a connection for other clients. One that sends only a PROXY header cannot.
+func needsStrictAnswers(c config.Config) bool {
+	isBehindProxy := c.UseForwardedHeaders && len(c.TrustedProxies) > 0
+	return c.Upstreams.StrictAnswers || (isBehindProxy && !c.IsExplicitDefault(config.StrictAnswersKey))
 }
 
 // The config package has already validated u.

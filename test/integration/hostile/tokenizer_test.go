@@ -274,7 +274,7 @@ func allowedDirectives() map[string][]string {
 			"error_log", "set_real_ip_from", "real_ip_header", "real_ip_recursive", "proxy_set_header", "upstream", "server",
 			"proxy_headers_hash_max_size", "proxy_headers_hash_bucket_size",
 			"proxy_cache_path", "server_names_hash_bucket_size", "server_names_hash_max_size", "modsecurity_rules",
-			"http2_chunk_size", "http3_stream_buffer_size", "ssl_conf_command",
+			"http2_chunk_size", "http3_stream_buffer_size", "ssl_conf_command", "fastcgi_hide_header",
 		},
 		"upstream": {"server", "balancer_by_lua_block", "keepalive", "keepalive_time", "keepalive_timeout", "keepalive_requests"},
 		"server": {

@@ -120,7 +120,7 @@ function _M.new(pdk)
             return nil
         end
         local list = conf.list
-        local drawn_number = pdk.random() * conf.draw_limit
+        local drawn_number = pdk.builtin.draw_backend() * conf.draw_limit
         local opted_in_canary, opt_in_source, drawn_canary
         for i = 1, #list do
             local canary = list[i]

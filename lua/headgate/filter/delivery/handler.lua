@@ -14,7 +14,7 @@ local MAX_BUFFERED_BODY = 64 * 1024
 -- TLS starts out with this pool. So comparing route.pool with it reveals the backend's protocol.
 local DEFAULT_HTTP2_TLS_POOL = "headgate_grpcs_unkept"
 -- A pool that never reuses a connection. The router may choose it for a Service with a concurrency limit.
-local TLS_POOL_WITHOUT_KEEPALIVE = "limited_https"
+local TLS_POOL_WITHOUT_KEEPALIVE = "unkept_https"
 
 local function seconds(ms)
     return ms and ms / 1000

@@ -139,6 +139,7 @@ function _M.new(pdk)
             through = conf.tls_server_to_verify,
             host = custom_host or url_host,
             head = false,
+            repeatable = true,
             timeout = conf.timeoutMs / 1000,
             keepalive = conf.pool,
             wanted = conf.headers_to_parse,

@@ -16,7 +16,6 @@ function _M.new()
             if value ~= "" then
                 header.value = value
             end
-            conf.hsts = conf.hsts or name:lower() == "strict-transport-security"
         end
         if conf.edits then
             conf.note = "response headers: " .. conf.summary
@@ -35,11 +34,7 @@ function _M.new()
         end
         for i = 1, #conf.set do
             local header = conf.set[i]
-            local name = header[1]
-            ngx.header[name] = header.value
-        end
-        if conf.hsts then
-            r:replace_hsts() -- keeps nginx from adding its own HSTS header too
+            r.response.set(header[1], header.value)
         end
     end
 

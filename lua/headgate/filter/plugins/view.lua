@@ -267,9 +267,6 @@ local function register_response_methods(register_method)
 
     register_method("set_response_header", "header", function(state, name, value)
         state.r.response.set(name, checked_value(name, value, FORBIDDEN_IN_RESPONSE))
-        if checked_name(name) == "strict-transport-security" then
-            state.r:replace_hsts() -- keeps nginx from adding its own HSTS header too
-        end
     end)
 
     register_method("add_response_header", "header", function(state, name, value)

@@ -105,17 +105,10 @@ function _M.set_proxy_header(r, rule)
     end
 end
 
-local function override_default_hsts(r, rule)
-    if rule.key == "strict-transport-security" then
-        r:replace_hsts()
-    end
-end
-
 function _M.add_response_header(r, rule)
     local value = value_of(r, rule)
     if value then
         r.response.add(rule.name, value)
-        override_default_hsts(r, rule)
     end
 end
 
@@ -133,7 +126,6 @@ function _M.set_response_header(r, rule)
     for _, name in ipairs(matching_names(rule, ngx.resp.get_headers)) do
         r.response.set(name, value_of(r, rule))
     end
-    override_default_hsts(r, rule)
 end
 
 return _M

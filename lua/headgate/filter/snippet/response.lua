@@ -50,7 +50,7 @@ end
 --- Apply proxy_hide_header and proxy_cookie_flags to the backend's response, before any filter adds headers.
 function _M.edit_backend_headers(r, scope)
     for _, name in ipairs(scope.hide or EMPTY) do
-        ngx.header[name] = nil
+        r.response.hide(name)
     end
     local cookie_rules = scope.cookies
     local cookies = cookie_rules and ngx.header["Set-Cookie"]

@@ -33,6 +33,8 @@ local spare_try = require "headgate.upstream.spare_try"
 local stranded = require "headgate.upstream.stranded"
 local tally = require "headgate.shared.tally"
 local tries = require "headgate.upstream.policy.tries"
+local used_keepalive = require("headgate.ffi.peer").used_keepalive
+local windows_login = require "headgate.upstream.windows_login"
 
 local ngx = ngx
 local monotonic_now = core.now
@@ -119,6 +121,11 @@ local spare_try_detector = spare_try.new({
     exiting = ngx.worker.exiting, log = log_notice,
 })
 
+local logins = windows_login.new({
+    ngx = ngx, get = get_variable, authorization = core.known_headers.authorization, place = current_request_key,
+    defer = config.log_phase and core.cleanups.defer or nil, used_keepalive = used_keepalive, now = monotonic_now, random = math.random,
+})
+
 local request_scanner = open_requests.new({
     handover = handover, peers = peer_registry, hang_detector = hung_peer_detector,
     stranded = stranded.new({ state = state, upstreams = upstreams, spare = spare_try_detector, policy_tries = policy_tries }),
@@ -134,6 +141,7 @@ local function start_periodic_work()
             -- The timer will not fire again, but long requests such as WebSockets may stay open. drain() scans until they have ended.
             return request_scanner.drain()
         end
+        logins.tick()
         request_scanner.tick()
         hung_peer_detector:tick()
         close_surplus_connections()
@@ -158,5 +166,6 @@ return {
     host_cas = host_cas,
     tries = policy_tries,
     cache = response_cache,
+    logins = logins,
     spare_try = spare_try_detector,
 }

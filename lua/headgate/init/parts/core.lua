@@ -12,6 +12,7 @@ local group_quotas = require "headgate.group.quotas"
 local group_sender = require "headgate.group.sender"
 local handover = require "headgate.route.handover"
 local header_list = require "headgate.ffi.header_list"
+local known_headers = require "headgate.ffi.known_headers"
 local load_number = require "headgate.init.load_number"
 local pdk = require "headgate.pdk.services"
 local quota_files = require "headgate.shared.quota_files"
@@ -105,6 +106,7 @@ return {
     get = get_variable,
     handover = request_handover,
     headers = headers,
+    known_headers = known_headers.new({ get_request = base.get_request, find = headers.find, clear_header = ngx.req.clear_header }),
     status = response_status,
     retired = is_worker_retired,
     has_host = has_host,

@@ -86,6 +86,7 @@ pdk_deps.builtin = {
     backend_tls = balancing.backend_tls,
     cache = response_cache,
     upstream = current_upstream,
+    draw_backend = balancing.logins.random,
     selects_test_cluster = selects_test_cluster,
     own_route = function(hostname, subrequest, client_request, ingress_class)
         return own_route.find(pdk_deps, hostname, subrequest, client_request, ingress_class)

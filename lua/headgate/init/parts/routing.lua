@@ -72,7 +72,7 @@ end
 local function new_router(host_cache)
     return router.new({
         hosts = host_cache, re_find = re.find, re_match = re.match, sessions = sessions,
-        get = get_variable, args = read_query, random = math.random,
+        get = get_variable, args = read_query, random = balancing.logins.random,
     })
 end
 

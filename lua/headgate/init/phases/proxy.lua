@@ -5,6 +5,7 @@ local layout = require "headgate.ffi.layout"
 local balancer = require "headgate.upstream.balancer"
 local balancing = require "headgate.init.parts.balancing"
 local calls = require "headgate.upstream.calls"
+local client_socket = require "headgate.ffi.client_socket"
 local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
 local filtering = require "headgate.init.parts.filtering"
@@ -63,7 +64,7 @@ _M.balance = balancer.new({
     -- A request on a route with a cache needs its upstream only after a cache miss. So `handover` does not have that upstream, and the
     -- balancer gets it from the cache by calling `claim`.
     claim = response_cache and response_cache.claim,
-    timeout_is_final = timeout_is_final,
+    timeout_is_final = timeout_is_final, logins = balancing.logins,
 })
 if tracer then
     _M.balance = tracer.timed(_M.balance)
@@ -130,7 +131,7 @@ end
 _M.call, _M.end_call = calls.server({
     ngx = ngx, get = get_variable, state = state, upstreams = upstreams, peers = peer_registry,
     handover = handover, policy_tries = policy_tries,
-    profiles = config.profiles,
+    profiles = config.profiles, isolate_login = balancing.logins.isolate,
 })
 
 _M.error_page = filters.error
@@ -158,9 +159,20 @@ function _M.limit_buffering()
     end
 end
 
+local function forbids_transforming(cache_control)
+    return cache_control and cache_control:lower():find("no-transform", 1, true)
+end
+
+--- The last header filter of locations that compress. gzip and Brotli run after it, and only then look at Accept-Encoding.
+function _M.obey_no_transform()
+    if forbids_transforming(get_variable("sent_http_cache_control")) or forbids_transforming(core.headers.find("cache-control")) then
+        core.known_headers.hide_accept_encoding()
+    end
+end
+
 --- The optional header_filter_by_lua handler that rejects backend responses whose end a client could not detect, such as HTTP/0.9.
 _M.check_answer = framing.new({
-    ngx = ngx, status = response_status, get = get_variable, handover = handover,
+    ngx = ngx, status = response_status, get = get_variable, handover = handover, end_keepalive = client_socket.end_keepalive,
 })
 
 return _M

@@ -77,7 +77,7 @@ local function new_route_handler(deps)
     local context = {
         ngx = ngx, variables = variables, config = config, state = state, shedding = deps.shedding,
         router = deps.router, handover = deps.handover, metrics = deps.metrics, explain = deps.explain,
-        limited = deps.concurrency_limits, uploads = deps.uploads,
+        limited = deps.concurrency_limits, uploads = deps.uploads, isolate_login = deps.isolate_login,
         responses = responses.new({
             ngx = ngx, get = get_variable, settings = settings, re_find = find_or_respond_503,
         }),
@@ -86,7 +86,7 @@ local function new_route_handler(deps)
     local unrecorded_router = deps.unrecorded_router or deps.router -- `headgate explain` must not record the lookups of other readings
     local ambiguity_check = ambiguity.new({ router = unrecorded_router, filters = filters, loose = config.loose_paths })
     local backend_selector = backend.new(context, {
-        upstreams = deps.upstreams, random = math.random, peers = deps.peers, bodies = deps.body_space,
+        upstreams = deps.upstreams, random = balancing.logins.random, peers = deps.peers, bodies = deps.body_space,
         rewrite_target = rewrite_target.new({
             ngx = ngx, get = get_variable, re_find = find_or_respond_503, on_rewrite = deps.on_rewrite,
         }),
@@ -112,6 +112,7 @@ local route_client_request = new_route_handler({
     on_no_listener = connection.hang_up,
     shedding = overload.shedding,
     peers = peer_registry,
+    isolate_login = balancing.logins.isolate,
     metrics = config.metrics and metrics or nil,
     begin_trace = tracer and tracer.begin,
     body_space = body_space,
@@ -132,8 +133,7 @@ end
 
 --- The server_rewrite_by_lua handler for client traffic. It takes the scheme: "http", "https", or "forwarded" behind a trusted proxy.
 _M.route = last_request.around(route_client_request, {
-    get = get_variable, counters = counters,
-    load_number = config.load,
+    counters = counters, load_number = config.load,
 })
 
 if config.acme then

@@ -7,6 +7,7 @@
 -- error_page, and finish() at its end.
 local give_up_status = require "headgate.upstream.give_up_status"
 local try_history = require "headgate.upstream.try_history"
+local is_idempotent = require("headgate.http.methods").is_idempotent
 local layout_matches = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
 local pools = require "headgate.upstream.policy.pools"
@@ -24,7 +25,6 @@ local _M = {}
 
 local CLIENT_CLOSED, BAD_GATEWAY, GATEWAY_TIMEOUT = 499, 502, 504
 local BODIES = { [BAD_GATEWAY] = "502 Bad Gateway\n", [GATEWAY_TIMEOUT] = "504 Gateway Time-out\n" }
-local NOT_IDEMPOTENT = { POST = true, PATCH = true, LOCK = true }
 -- A back-off is randomly extended by up to this fraction.
 local JITTER = 0.25
 
@@ -80,6 +80,7 @@ function _M.new(deps)
     --   runtime          tracks the health of the upstream's peers; nil until balance() has run for the current try
     --   current_address  the peer of the current try
     --   tried            the set of addresses that failed before a back-off
+    --   was_sent         whether the failed try has sent a byte, if nginx has asked the balancer for another try
     --   new_peer         the peer for which the client must get a new session token, if any
     function self.begin(policy)
         self.finish() -- a request key is a reused memory address
@@ -226,7 +227,8 @@ function _M.new(deps)
         -- There is one exception: a sticky session whose keepalive connection was stale. Its peer is fine, so let nginx try it again.
         -- retry() would choose another peer.
         local must_keep_peer = was_stale_connection and (policy.session_peer_name or is_sticky(upstream))
-        local retries_with_backoff = failure and policy.retries and request_was_sent()
+        policy.was_sent = failure and request_was_sent()
+        local retries_with_backoff = policy.was_sent and policy.retries
         if retries_with_backoff and not must_keep_peer then
             return upstream, true
         end
@@ -252,8 +254,8 @@ function _M.new(deps)
         if policy.streamed or last_value("upstream_header_time") then
             return false
         end
-        local is_idempotent = not NOT_IDEMPOTENT[get("request_method")]
-        return is_idempotent or not request_was_sent()
+        -- If the balancer has given up, nginx's variables end with a try that never took place.
+        return is_idempotent(get("request_method")) or not (policy.was_sent or request_was_sent())
     end
 
     --- Predict whether a connection error would lead to a retry of a request that has no response yet.
@@ -263,7 +265,7 @@ function _M.new(deps)
         if not (policy and policy.retries and was_sent) then
             return nil
         end
-        return policy.retries > 0 and not policy.streamed and not NOT_IDEMPOTENT[method]
+        return policy.retries > 0 and not policy.streamed and is_idempotent(method)
     end
 
     --- @treturn string what remains of $headgate_peer once the peer's address and FAILURE_COUNTED_SUFFIX are removed

@@ -1,0 +1,270 @@
+package intermediary_test
+
+import (
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
+)
+
+const (
+	ntlmFirst, ntlmLast = "NTLMSSP\x00\x01\x00\x00\x00", "NTLMSSP\x00\x03\x00\x00\x00"
+	kerberosTicket      = "\x60ticket:"
+	// loginPools is the number of handshakes that a worker can have in progress.
+	loginPools = 64
+)
+
+func token(scheme, message string) string {
+	return "Authorization: " + scheme + " " + base64.StdEncoding.EncodeToString([]byte(message))
+}
+
+// serveWindowsLogin logs in the connection, as IIS does, and responds with the name of its user.
+func serveWindowsLogin(w http.ResponseWriter, r *http.Request) {
+	c, _ := r.Context().Value(connectionKey{}).(*connection)
+	c.Lock()
+	defer c.Unlock()
+	_, encoded, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	message, _ := base64.StdEncoding.DecodeString(encoded)
+	if _, user, found := strings.Cut(string(message), ntlmLast); found && c.isChallenged {
+		c.user = user
+	} else if _, user, found := strings.Cut(string(message), kerberosTicket); found {
+		c.user = user
+	}
+	c.isChallenged = strings.Contains(string(message), ntlmFirst)
+	status, body := http.StatusOK, c.user
+	if c.user == "" {
+		status = http.StatusUnauthorized
+	}
+	_, _ = io.Copy(io.Discard, r.Body)
+	if r.ProtoMajor == 1 && r.Close { // This pod ignores "Connection: close", which net/http would obey.
+		serveDespiteClose(w, status, body)
+		return
+	}
+	w.WriteHeader(status)
+	_, _ = io.WriteString(w, body)
+}
+
+// serveDespiteClose keeps the connection open, and gives the same response to all its further requests.
+func serveDespiteClose(w http.ResponseWriter, status int, body string) {
+	conn, buffered, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	go func() {
+		defer conn.Close()
+		for err == nil {
+			_, _ = fmt.Fprintf(conn, "HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s", status, len(body), body)
+			_, err = http.ReadRequest(buffered.Reader)
+		}
+	}()
+}
+
+// user is a client with one connection.
+type user struct {
+	*site
+	t          *testing.T
+	name, url  string
+	connection *http.Transport
+}
+
+func (s *site) newUser(t *testing.T, name, scheme string) user {
+	transport := s.HTTPClient().Transport()
+	t.Cleanup(transport.CloseIdleConnections)
+	return user{site: s, t: t, name: name, url: scheme + "://" + s.host + "/a%2Fb", connection: transport}
+}
+
+func (u user) send(authorization, body string) httpclient.Response {
+	request := httpclient.Request{URL: u.url, Header: []string{authorization}, Body: body, Via: u.connection}
+	if body != "" {
+		request.Method = http.MethodPost
+	}
+	return u.HTTPClient().Do(u.t.Context(), request).Must(u.t)
+}
+
+func (u user) begin() {
+	u.t.Helper()
+	product.Must(u.t, u.send(token("NTLM", ntlmFirst), "").Expect(http.StatusUnauthorized))
+}
+
+func (u user) mustBeServed(got httpclient.Response) {
+	u.t.Helper()
+	if got.Status != http.StatusOK || got.Body != u.name {
+		u.t.Fatalf("%s has got %d %q instead of their page", u.name, got.Status, got.Body)
+	}
+}
+
+func (u user) finish(body string) {
+	u.t.Helper()
+	u.mustBeServed(u.send(token("NTLM", ntlmLast+u.name), body))
+}
+
+// mustRefuseStrangers sends enough requests to meet an idle connection to each pod, both in a shared pool and in a borrowed one.
+func (s *site) mustRefuseStrangers(t *testing.T, scheme string) {
+	t.Helper()
+	for range 8 {
+		stranger := s.newUser(t, "stranger", scheme)
+		product.Must(t, stranger.send("Accept: */*", "").Expect(http.StatusUnauthorized))
+		if s.speaksHTTP1ToPods() {
+			stranger.begin()
+			stranger.finish("")
+		}
+	}
+}
+
+func (s *site) speaksHTTP1ToPods() bool {
+	return !strings.Contains(fmt.Sprint(s.annotations), "GRPC") && s.portFields == ""
+}
+
+func TestWindowsLoginsShareNoConnection(t *testing.T) {
+	const weighted = "{name: web, port: 80, weight: 1}, {name: other, port: 80, weight: 1}"
+	const mirror = "filters: [{type: RequestMirror, requestMirror: {backendRef: {name: web, port: 80}}}]"
+	verified := []string{"proxy-ssl-secret: NAMESPACE/ca", `proxy-ssl-verify: "on"`, "proxy-ssl-name: pod.test"}
+	kinds := map[string]options{
+		"Ingress":              {},
+		"rewrite":              {path: "/(.*)", annotations: []string{"rewrite-target: /app/$1"}},
+		"filters":              {annotations: []string{`enable-cors: "true"`, "connection-proxy-header: close"}},
+		"buffers":              {annotations: []string{`proxy-buffering: "on"`, "proxy-body-size: 8m"}},
+		"sticky":               {annotations: []string{"affinity: cookie"}},
+		"random":               {annotations: []string{"load-balance: ewma"}},
+		"canary":               {canaryWeight: 50},
+		"limits":               {serviceAnnotations: `headgate.io/max-requests-per-peer: "20"`},
+		"cache":                {policy: "cache: {ttl: 1m}"},
+		"TLS":                  {pods: tlsPods, annotations: []string{"backend-protocol: HTTPS"}},
+		"verified TLS":         {pods: tlsPods, annotations: append([]string{"backend-protocol: HTTPS"}, verified...)},
+		"gRPC":                 {annotations: []string{"backend-protocol: GRPC"}},
+		"gRPC with TLS":        {pods: tlsPods, annotations: append([]string{"backend-protocol: GRPCS"}, verified...)},
+		"route":                {isRoute: true},
+		"route with retries":   {isRoute: true, rule: "retry: {attempts: 2, codes: [503]}, timeouts: {request: 1m}"},
+		"route with a mirror":  {isRoute: true, rule: mirror},
+		"route with weights":   {isRoute: true, backendRefs: weighted},
+		"route with h2c":       {isRoute: true, portFields: "appProtocol: kubernetes.io/h2c"},
+		"route with TLS":       {isRoute: true, pods: tlsPods, verifiesPods: true, backendRefs: weighted},
+		"route with TLS, copy": {isRoute: true, pods: tlsPods, verifiesPods: true, rule: mirror},
+	}
+	onBothGateways(t, func(t *testing.T, g *gateway) {
+		g.forEachSite(t, kinds, func(t *testing.T, s *site) { checkLogins(t, s, "https") })
+	})
+	auto := map[string]options{"AUTO_HTTP": {annotations: []string{"backend-protocol: AUTO_HTTP"}}}
+	withDefaults.Get(t).forEachSite(t, auto, func(t *testing.T, s *site) { checkLogins(t, s, "http") })
+}
+
+func checkLogins(t *testing.T, s *site, scheme string) {
+	var sharedUses atomic.Int32 // also counts those by a mirror, whose responses no client sees
+	s.serve(func(w http.ResponseWriter, r *http.Request) {
+		c, _ := r.Context().Value(connectionKey{}).(*connection)
+		c.Lock()
+		if c.user != "" {
+			sharedUses.Add(1)
+		}
+		c.Unlock()
+		serveWindowsLogin(w, r)
+	})
+	s.mustRefuseStrangers(t, scheme) // leaves idle connections, which a login must not take
+	for _, name := range []string{"Negotiate", "negotiate", "Kerberos"} {
+		ann := s.newUser(t, "ann", scheme)
+		ann.mustBeServed(ann.send(token(name, kerberosTicket+ann.name), ""))
+	}
+	if s.speaksHTTP1ToPods() {
+		var overlapping []user
+		for i := range 8 {
+			overlapping = append(overlapping, s.newUser(t, fmt.Sprint("user", i), scheme))
+			overlapping[i].begin()
+		}
+		for i, u := range overlapping {
+			u.finish(strings.Repeat("x", i*20_000)) // Clients send the body only with the last step.
+		}
+		wrapped := s.newUser(t, "bob", scheme)
+		wrapped.send(token("Negotiate", "\x60\x48 SPNEGO "+ntlmFirst), "")
+		wrapped.mustBeServed(wrapped.send(token("Negotiate", "\xa1\x82 SPNEGO "+ntlmLast+wrapped.name), ""))
+	}
+	s.mustRefuseStrangers(t, scheme)
+	if n := sharedUses.Load(); n > 0 {
+		t.Errorf("%d requests have arrived on a connection that was logged in", n)
+	}
+}
+
+// The proxy's own requests carry the client's token too.
+func TestWindowsLoginsAtOtherServersShareNoConnection(t *testing.T) {
+	kinds := map[string]options{
+		"auth-url": {annotations: []string{"auth-url: http://other.NAMESPACE.svc.cluster.local/check", `auth-keepalive: "8"`}},
+		"ExternalAuth": {isRoute: true, rule: `filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: other, port: 80},
+ http: {path: /check}}}]`},
+		"ExternalAuth with TLS": {isRoute: true, pods: tlsPods, verifiesPods: true, rule: `filters: [{type: ExternalAuth,
+ externalAuth: {protocol: HTTP, backendRef: {name: other, port: 80}, http: {path: /check}}}]`},
+		"error page": {annotations: []string{`custom-http-errors: "404"`, "default-backend: other"}},
+		"filter": {isRoute: true, rule: fmt.Sprintf(`filters: [{type: RequestHeaderModifier,
+ requestHeaderModifier: {set: [{name: Authorization, value: %q}]}}]`, token("Negotiate", kerberosTicket+"ann")[len("Authorization: "):])},
+	}
+	withDefaults.Get(t).forEachSite(t, kinds, func(t *testing.T, s *site) {
+		var logins, sharedUses atomic.Int32
+		s.serve(func(w http.ResponseWriter, r *http.Request) {
+			c, _ := r.Context().Value(connectionKey{}).(*connection)
+			c.Lock()
+			defer c.Unlock()
+			if c.user != "" {
+				sharedUses.Add(1)
+			}
+			if r.Header.Get("Authorization") != "" {
+				c.user = "ann"
+				logins.Add(1)
+			}
+			if r.URL.Path == "/missing" {
+				w.WriteHeader(http.StatusNotFound)
+			}
+		})
+		for range 4 {
+			s.HTTPClient().Get(t.Context(), s.url("/missing"), token("Negotiate", kerberosTicket+"ann")).Must(t)
+			s.HTTPClient().Get(t.Context(), s.url("/missing")).Must(t)
+		}
+		if logins.Load() < 8 || sharedUses.Load() > 0 {
+			t.Errorf("%d logins, want 8; %d requests on a connection that was logged in", logins.Load(), sharedUses.Load())
+		}
+	})
+}
+
+func TestWindowsLoginsFailWithoutAPrivateConnection(t *testing.T) {
+	withDefaults.Get(t).forEachSite(t, map[string]options{"Ingress": {}}, func(t *testing.T, s *site) {
+		s.serve(serveWindowsLogin)
+		ann := s.newUser(t, "ann", "https")
+		for range 3 * loginPools { // A finished login frees its pool at once.
+			ann.begin()
+			ann.finish("")
+		}
+
+		// A pool returns after some seconds, so a slow machine may need more handshakes to occupy them all.
+		product.Until(t, "a login fails", func() bool {
+			for range loginPools {
+				s.newUser(t, "quitter", "http").begin()
+			}
+			ann.begin()
+			return ann.send(token("NTLM", ntlmLast+ann.name), "").Status == http.StatusUnauthorized
+		})
+		product.AwaitText(t, "an NTLM login at "+s.namespace+"/web/80 will fail", func() string { return product.ErrorLogs(s.Dir) })
+		ann.mustBeServed(ann.send(token("Negotiate", kerberosTicket+ann.name), ""))
+		product.Must(t, s.HTTPClient().Get(t.Context(), s.url("/")).Expect(http.StatusUnauthorized))
+
+		product.Until(t, "logins work again", func() bool {
+			ann.begin()
+			return ann.send(token("NTLM", ntlmLast+ann.name), "").Body == ann.name
+		})
+	})
+}
+
+func TestOtherCredentialsKeepTheirConnection(t *testing.T) {
+	withDefaults.Get(t).forEachSite(t, map[string]options{"Ingress": {}}, func(t *testing.T, s *site) {
+		s.serve(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.RemoteAddr) })
+		connections := map[string]bool{}
+		for _, scheme := range []string{"Basic", "Bearer", "Digest", "Nonce", "Key", "Custom"} {
+			connections[s.HTTPClient().Get(t.Context(), s.url("/"), token(scheme, ntlmFirst)).Must(t).Body] = true
+		}
+		if len(connections) > 2 {
+			t.Errorf("two pods have seen %d connections", len(connections))
+		}
+	})
+}
