@@ -202,6 +202,12 @@ func backendReasons() []Description {
 			Advice:      "Check whether the application crashes. If it expects TLS or gRPC, set backend-protocol or appProtocol.",
 		},
 		{
+			Reason: "upload-refused", Class: Fault, Statuses: "502", AboutBackend: true,
+			Explanation: "the pods close the connection before they have read the whole upload, so any response is lost",
+			Advice: "Look in the pods' logs for the status, such as 401 or 413, or for a crash. " +
+				"Let the application read the whole body before it responds.",
+		},
+		{
 			Reason: "endpoint-timeout", Class: Fault, Statuses: "504", AboutBackend: true,
 			Explanation: "the pods do not respond in time",
 			Advice:      "Read the pods' logs, or raise the annotation proxy-read-timeout or timeouts of the HTTPRoute.",

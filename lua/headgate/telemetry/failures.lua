@@ -93,6 +93,7 @@ local function last_try(get)
         status = status,
         seconds = number_for_try("upstream_response_time") or 0,
         connected = tonumber(connect_times[last_index] or "") ~= nil,
+        bytes_sent = number_for_try("upstream_bytes_sent") or 0,
         bytes_received = bytes_received,
         responded = responded,
     }
@@ -110,6 +111,7 @@ end
 --   get                reads an nginx variable (ffi/variable.lua)
 --   outcome            reads the state of the connections from nginx's C structs (ffi/outcome.lua)
 --   lacks_source_port  function(address) says whether no source port is left for an endpoint
+--   is_body_unsent     function(bytes_sent) says whether a try has left a part of the request's body unsent
 --   body_limit         function() returns the route's limit for a body of unknown length, in bytes, or nil
 --   report             function(status, reason) adds the request to the report of failures; false or nil to report nothing
 function _M.new(deps)
@@ -139,7 +141,7 @@ function _M.new(deps)
         elseif try.status == 504 then
             return "endpoint-timeout"
         elseif try.bytes_received == 0 then
-            return "endpoint-closed"
+            return deps.is_body_unsent(try.bytes_sent) and "upload-refused" or "endpoint-closed"
         elseif outcome.response_buffer_is_full() then
             return "response-header-too-large"
         end

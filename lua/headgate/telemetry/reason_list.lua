@@ -38,6 +38,7 @@ return {
         ["endpoint-unreachable"] = "fault",
         ["endpoint-tls-failed"] = "fault",
         ["endpoint-closed"] = "fault",
+        ["upload-refused"] = "fault",
         ["endpoint-timeout"] = "fault",
         ["client-gave-up"] = "refusal",
         ["invalid-response"] = "fault",

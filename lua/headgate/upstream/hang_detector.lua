@@ -103,16 +103,17 @@ local function send_within_limits(self, runtime, peer, probe_options)
     if not runtime.has_concurrency_limit then
         return self.send(peer.address, probe_options)
     end
-    local result = "skipped"
+    local result, reply = "skipped", nil
     if runtime.admission:try_enter() then
         if runtime:enter(peer) then
-            result = self.send(peer.address, probe_options)
+            result, reply = self.send(peer.address, probe_options)
             runtime:leave(peer)
         end
         runtime.admission:leave()
     end
-    return result
+    return result, reply
 end
+_M.send_within_limits = send_within_limits
 
 --- @treturn table whose field `responded` becomes true as soon as one of those peers responds
 local function probe_others(self, runtime, suspect, probe_options)

@@ -51,11 +51,13 @@ local function run_only_when_called(cleanup) return cleanup end
 --   client_closed  function() reports whether the current client has disconnected
 --   lacks_ports    detects that the source ports are exhausted; see source_ports.lua
 --   on_abandoned   function(runtime, peer, get), called when a client has left before the peer's response
+--   is_body_unsent function(bytes_sent) reports whether a try has left a part of the request's body unsent; see cut_uploads.lua
+--   on_cut_upload  function(runtime, peer), called in place of counting a failure if the peer has closed the connection at that point
 --   defer          function(cleanup) makes sure that cleanup runs by the end of the current request (shared/cleanups.lua)
 function _M.new(deps)
     local self = {
         dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random, log = deps.log,
-        semaphore = deps.semaphore,
+        semaphore = deps.semaphore, is_body_unsent = deps.is_body_unsent, on_cut_upload = deps.on_cut_upload,
         runtimes = {}, -- by upstream ID
         any_counted = false, -- tells the router that some upstream counts its requests in flight; set by runtime/members.lua
         renewed_at = deps.now(), -- when sweep() last renewed the shared counters

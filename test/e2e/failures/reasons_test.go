@@ -170,6 +170,10 @@ func backendCases() []failureCase {
 		// The gateway speaks TLS to a backend that expects plain HTTP.
 		{reason: "endpoint-tls-failed", status: 502, annotations: annotate("backend-protocol=HTTPS")},
 		{reason: "endpoint-closed", status: 502, handler: writeAndClose("")},
+		{
+			reason: "upload-refused", status: 502, annotations: annotate("proxy-request-buffering=off"), handler: writeAndClose(""),
+			send: sendRaw("POST", "Content-Length: 100000\r\nConnection: close\r\n\r\nthe beginning"),
+		},
 		{reason: "endpoint-timeout", status: 504, annotations: annotate(shortReadTimeout), handler: hang},
 		{reason: "client-gave-up", status: 499, handler: hang, send: sendWithClientTimeout},
 		{reason: "client-closed", status: 200, annotations: annotate(unbuffered), handler: stallInBody, send: disconnectDuringBody},

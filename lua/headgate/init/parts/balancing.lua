@@ -18,6 +18,7 @@ local cluster_activity = require "headgate.upstream.clusters.activity"
 local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
 local core = require "headgate.init.parts.core"
+local cut_uploads = require "headgate.upstream.cut_uploads"
 local filter_counters = require "headgate.telemetry.filter_counters"
 local hang_detector = require "headgate.upstream.hang_detector"
 local idle_connections = require "headgate.upstream.idle_connections"
@@ -61,11 +62,15 @@ end
 
 -- peer_registry and hung_peer_detector need each other, so the detector is declared here and created after the registry.
 local hung_peer_detector
+local upload_judge = cut_uploads.new({
+    get = get_variable, body_length = variables.body_length, later = start_timer,
+    send_probe = function(...) return hung_peer_detector:send_within_limits(...) end,
+})
 local peer_registry = peers.new({
     dict = ngx.shared.headgate_peers, counters = counters, now = monotonic_now, random = math.random,
     semaphore = semaphore, log = log_notice,
     workers = ngx.worker.count, get = get_variable, client_closed = connection.closed,
-    defer = core.cleanups.defer,
+    defer = core.cleanups.defer, is_body_unsent = upload_judge.is_body_unsent, on_cut_upload = upload_judge.examine,
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),
     on_abandoned = function(upstream_state, peer, read_variable)
         hung_peer_detector:suspect(upstream_state, peer, read_variable)
@@ -167,5 +172,6 @@ return {
     tries = policy_tries,
     cache = response_cache,
     logins = logins,
+    is_body_unsent = upload_judge.is_body_unsent,
     spare_try = spare_try_detector,
 }

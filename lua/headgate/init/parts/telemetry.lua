@@ -112,7 +112,7 @@ local failure_reports = config.metrics and failure_report.new({
     label = handover.label,
 })
 local failure_tracker = failures.new({
-    ngx = ngx, get = get_variable, lacks_source_port = lacks_source_port,
+    ngx = ngx, get = get_variable, lacks_source_port = lacks_source_port, is_body_unsent = balancing.is_body_unsent,
     outcome = outcome,
     body_limit = function() return route_policy.parse_with_body_limit(get_variable("headgate_policy") or "").max_body end,
     report = failure_reports and failure_reports.add,

@@ -222,13 +222,22 @@ local function count_failure_of_paused(self, peer)
     end
 end
 
+local function was_upload_cut(self, status)
+    local get = self.registry.get
+    local has_connected = last_try_value(get("upstream_connect_time")) ~= "-"
+    return status == BAD_GATEWAY and has_connected and last_try_value(get("upstream_bytes_received")) == "0"
+        and self.registry.is_body_unsent(tonumber(last_try_value(get("upstream_bytes_sent")) or "") or 0)
+end
+
 --- Test requests are not counted. Such a request selects a Kubernetes cluster with a header, and that cluster may still be half-built. If
 -- its peers were ejected, real traffic would stay away from them for minutes after the repair.
-local function count_failed_try(self, peer)
+local function count_failed_try(self, peer, status)
     if self.is_test and self.is_test() then
         return
     elseif peer.silence == ejections.PAUSED then
         count_failure_of_paused(self, peer)
+    elseif self.registry.is_body_unsent and was_upload_cut(self, status) then
+        self.registry.on_cut_upload(self, peer)
     else
         count_failure(self, peer)
     end
@@ -270,7 +279,7 @@ function runtime:failed(blamed_address, status, header_time, mark)
     end
     local peer = peer_index[blamed_address or ""]
     if peer and is_failure(self, status, header_time) and not lacked_port(self, peer, status) then
-        count_failed_try(self, peer)
+        count_failed_try(self, peer, status)
         if self.observer then
             self.observer:observe(peer, 0, true)
         end
@@ -303,6 +312,8 @@ function runtime:unreachable(peer)
     end
 end
 
+runtime.count_failure = count_failure
+
 function runtime:answered(peer)
     count_success(self, peer, 0)
 end
@@ -326,7 +337,7 @@ local function record_outcome(self, peer, status, get)
         response_seconds = tonumber(last_try_value(get("upstream_response_time")) or "")
     end
     if failed then
-        count_failed_try(self, peer)
+        count_failed_try(self, peer, status)
     elseif seconds_to_headers then
         local seconds_since_headers = response_seconds and response_seconds - seconds_to_headers or 0
         count_success(self, peer, seconds_since_headers)
