@@ -33,9 +33,8 @@ func TestExceptionWithClientsDoesNotExemptOtherClients(t *testing.T) {
 	if policy.Exempts("/a") { // asks whether the path is exempt for all clients
 		t.Error("the path counts as public")
 	}
-	// During an upgrade, an nginx worker of release 0.3 may receive the exception. That release ignores the JSON field "from", which holds the
-	// client IPs, and would exempt every client. So the JSON also has the method "", which matches no request, and such a worker exempts
-	// nobody.
+	// A reader that ignored the JSON field "from", which holds the client IPs, would exempt every client. So the JSON also has the
+	// method "", which matches no request.
 	for _, exception := range policy.Exceptions {
 		if encoded := string(filter.Encode(exception)); !strings.Contains(encoded, `"methods":[""],"from":{`) {
 			t.Errorf("the exception is pushed as %s", encoded)

@@ -134,7 +134,7 @@ func (s *sender) listDueFlows(now time.Time) error {
 	}
 	s.spreadFlows.homeFlows.Store(homeFlows)
 	s.pruneSpreadFlows(listedSpread, now)
-	// A flow that the listing has skipped may still be alive: half closed, or added as a copy by release 0.2.
+	// A flow that the listing has skipped may still be alive, for example half closed.
 	for key, sent := range s.copies {
 		if wasSkipped := sent.lastSweep != s.sweeps; wasSkipped && w.includes(key) {
 			w.due = append(w.due, key)

@@ -17,7 +17,7 @@ const (
 	Assigned  State = "assigned"  // the last run succeeded
 	Failing   State = "failing"   // the last run failed, and will be retried
 	Unknown   State = "unknown"   // the owner is another host, and did not respond
-	NoHook    State = "no-hook"   // the owner is another host that has no hook, for example because it runs release 0.3
+	NoHook    State = "no-hook"   // the owner is another host that has no hook
 )
 
 // Assignment says whether the provider routes a VIP to its owner.

@@ -17,7 +17,7 @@ import (
 // usualLag is how far a healthy host may lag behind another while their cluster keeps changing.
 const usualLag = 2 * time.Second
 
-// Summary describes the state that a host serves. The zero value means that the state is unknown, as for a host that runs release 0.4.
+// Summary describes the state that a host serves. The zero value means that the state is unknown.
 type Summary struct {
 	// Scope is equal for hosts whose digests can be compared: they run the same release, and read the same parts of their clusters.
 	Scope uint32 `json:"scope"`

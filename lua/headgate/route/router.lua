@@ -61,7 +61,7 @@ local GUARDED = "guarded"
 --- Two kinds of routes arrive in a wrapper:
 --   { unavailable = true, guarded = {...} }  a route with an IP allow-list
 --   { unavailable = true, stepped = {...} }  a route with filters
--- An older release that cannot enforce these sees only `unavailable`, and so fails closed.
+-- A worker that cannot enforce these sees only `unavailable`, and so fails closed.
 local function unwrap_route(pushed)
     local route = pushed.guarded or pushed.stepped
     if not route then

@@ -6,7 +6,7 @@ import (
 	"net/http"
 )
 
-// maxMetricsBytes limits the response. 10,000 virtual hosts produce about 2 MiB of metrics, or 50 MiB with the proxy of release 0.4.
+// maxMetricsBytes limits the response. 10,000 virtual hosts produce about 2 MiB of metrics.
 const maxMetricsBytes = 512 << 20
 
 // Metrics asks for the proxy's metrics, in the format that api/proxymetrics reads.

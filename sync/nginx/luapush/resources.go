@@ -27,7 +27,7 @@ type Usage struct {
 	Users map[string]int64 `json:"users"`
 }
 
-// Resources fails with workers of release 0.3.
+// Resources returns the proxy's report of the resources that it uses.
 func (c *Client) Resources(ctx context.Context) (Resources, error) {
 	var resources Resources
 	response, err := c.call(ctx, controlRequest{method: http.MethodGet, path: "/v1/resources"})

@@ -42,8 +42,8 @@ type Stream struct {
 	// Clusters groups the endpoints by Kubernetes cluster, and is nil if there is only one cluster. If it is set, the relay uses it instead of
 	// Peers.
 	//
-	// Peers is still filled in that case, because a relay of an older release, which ignores Clusters, may read this Table during an upgrade.
-	// Peers then has only the endpoints of the clusters that get new traffic.
+	// Peers is still filled in that case, as in stored tables.
+	// It then has only the endpoints of the clusters that get new traffic.
 	Clusters []Cluster `json:"clusters,omitempty"`
 	// Lingering lists former peers, such as terminating pods, that keep their UDP sessions. Stored files have its JSON name.
 	Lingering []netip.AddrPort `json:"bypassedNodePorts,omitempty"`

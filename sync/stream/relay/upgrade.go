@@ -38,7 +38,7 @@ const stateFDEnvVar = "RELAY_STATE_FD"
 // state holds everything that the next binary or process needs to keep serving the open sockets. If you add a file descriptor to it,
 // also handle that descriptor in state.renumber, which translates descriptor numbers when a new process takes over.
 type state struct {
-	Format        string          `json:"Format"` // empty if written by release 0.2
+	Format        string          `json:"Format"`
 	Upgrades      int             `json:"Upgrades"`
 	Table         []byte          `json:"Table"`
 	RuntimeFiles  runtimeFiles    `json:"Folder"`
