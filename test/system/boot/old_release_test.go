@@ -94,7 +94,7 @@ func (h *host) stopAllUnits(t *testing.T, install string) {
 	t.Helper()
 	h.mustRun(t, "systemctl stop headgate headgate-vip headgate-stream")
 	h.assertRefuses(t, install)
-	h.mustRun(t, "systemctl stop headgate-proxy")
+	h.mustRun(t, "systemctl stop headgate-proxy && headgate vip cleanup --routes")
 }
 
 // upgradeAndStart follows the steps in docs/upgrade-notes.md.
@@ -102,6 +102,6 @@ func (h *host) upgradeAndStart(t *testing.T, install string) {
 	t.Helper()
 	assertConfigUnchanged := h.recordConfigState(t)
 	defer assertConfigUnchanged()
-	h.mustRun(t, install+" </dev/null 2>&1 && headgate vip cleanup --routes && systemctl start headgate headgate-vip")
+	h.mustRun(t, install+" </dev/null 2>&1 && systemctl start headgate headgate-vip")
 	h.awaitVersion(t, newVersion)
 }
