@@ -34,6 +34,7 @@ type failureCase struct {
 	annotations []string // "key=value" annotations of the Ingress; a key without a slash gets the ingress-nginx prefix
 	service     product.Service
 	handler     http.HandlerFunc // the backend's handler; nil echoes the request
+	ignoresBody bool             // the handler runs before the backend has read the request's body
 	endpoints   []string         // if not nil, the Service gets these addresses and no backend starts
 	policy      string
 	plugin      string
@@ -172,7 +173,7 @@ func backendCases() []failureCase {
 		{reason: "endpoint-closed", status: 502, handler: writeAndClose("")},
 		{
 			reason: "upload-refused", status: 502, annotations: annotate("proxy-request-buffering=off"), handler: writeAndClose(""),
-			send: sendRaw("POST", "Content-Length: 100000\r\nConnection: close\r\n\r\nthe beginning"),
+			ignoresBody: true, send: sendRaw("POST", "Content-Length: 100000\r\nConnection: close\r\n\r\nthe beginning"),
 		},
 		{reason: "endpoint-timeout", status: 504, annotations: annotate(shortReadTimeout), handler: hang},
 		{reason: "client-gave-up", status: 499, handler: hang, send: sendWithClientTimeout},
@@ -267,6 +268,11 @@ func (c failureCase) install(t *testing.T, g *testGateway) {
 		c.annotations = append(c.annotations, "headgate.io/policies="+c.id())
 		g.Write(c.id()+"-policy.yaml",
 			fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: {%s}}", c.id(), c.policy))
+	}
+	if c.ignoresBody {
+		server := httptest.NewServer(c.handler)
+		t.Cleanup(server.Close)
+		c.endpoints = []string{server.Listener.Addr().String()}
 	}
 	if c.endpoints == nil {
 		c.endpoints = []string{startBackend(t, c.handler)}
