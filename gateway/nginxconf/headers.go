@@ -33,9 +33,9 @@ func (c conf) standardHeaders() []header {
 		{"X-Scheme", scheme}, {"X-Original-Forwarded-For", literal("$http_x_forwarded_for")},
 		{"X-Original-Forwarded-Host", literal("$http_x_forwarded_host")},
 		{"Proxy", literal(`""`)}, // an empty value removes the client's header, which prevents the httpoxy attack
-		// These belong to the client's connection. nginx itself removes Keep-Alive and TE. The headers that Connection names stay, or a client
+		// This belongs to the client's connection. nginx itself removes Keep-Alive and TE. The headers that Connection names stay, or a client
 		// could remove those of a trusted proxy.
-		{"Proxy-Connection", literal(`""`)}, {"HTTP2-Settings", literal(`""`)},
+		{"Proxy-Connection", literal(`""`)},
 	}
 }
 

@@ -137,7 +137,7 @@ func forwardingDuties() []duty {
 		mustOverHTTP1("9113 3.1 there is no upgrade to h2c",
 			exchange{
 				header: lines("Connection: Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAMAAABk"), response: ok(),
-				atPod: lines("Upgrade:", "HTTP2-Settings:", "Connection:"),
+				atPod: lines("Upgrade:", "Connection:"),
 			}),
 		must("9113 8.2.3 cookies arrive in one field", // Go's HTTP/2 client sends a field for each cookie.
 			exchange{header: lines("Cookie: a=1; b=2"), response: ok(), atPod: lines("Cookie: a=1; b=2")}),
