@@ -132,12 +132,12 @@ func TestNoChangeOverridesRetryAfter(t *testing.T) {
 	})
 }
 
-// A failure is stored with its circumstances: the settings and DNS addresses at that time. A host of release 0.3 drops these fields
-// when it replicates the record. Their absence must not look like a change that justifies an early retry.
+// A failure is stored with its circumstances: the settings and DNS addresses at that time. A record that release 0.3 has stored
+// lacks these fields. Their absence must not look like a change that justifies an early retry.
 func TestAFailureWithoutCircumstancesIsNotRetriedInALoop(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
 		env.failThreeTimes(gatewayAddress)
-		// Copy the record with only the fields that release 0.3 knows, and merge it back as if such a host had sent it.
+		// Copy the record with only the fields that release 0.3 has stored, and merge it back.
 		stripped := *env.store.Get(shop)
 		s := stripped.State
 		stripped.State = replica.State{

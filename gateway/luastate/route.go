@@ -86,10 +86,10 @@ func mustHideFromOldWorkers(r *model.Route) bool {
 	if hasAllowList || len(r.Filters) > 0 {
 		return true
 	}
-	if r.RespondsItself() { // Old workers cannot serve a route that needs no backend.
+	if r.RespondsItself() { // Stored states have such a route in the wrapper too.
 		return true
 	}
-	// Nor can they fill in the placeholder "$host" in the Host header for the backend.
+	// The same holds for the placeholder "$host" in the Host header for the backend.
 	hostHeader := r.PeerHost
 	return strings.Contains(hostHeader, model.HostOfRequest)
 }

@@ -18,7 +18,7 @@ type Options struct {
 }
 
 // sentOptions is the JSON form of Options. Options.Sources is a list of interface values, which JSON cannot decode. So each type of source
-// has its own field here. ingress.Source is embedded, because older releases expect its fields at the top level.
+// has its own field here. ingress.Source is embedded, because the previous release expects its fields at the top level.
 type sentOptions struct {
 	compose.Options
 	ingress.Source

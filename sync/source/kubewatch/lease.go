@@ -14,8 +14,7 @@ const (
 	// leasePeriod is how often the leader-election Lease is read. It can be long, because the Lease only records changes of objects, and a
 	// running host sees those changes through its own watches anyway.
 	leasePeriod = 30 * time.Second
-	// leaseRetry is the shorter delay after a failed read. It also applies while an older headgate release holds the Lease, because that
-	// situation ends as soon as an upgraded host writes the Lease.
+	// leaseRetry is the shorter delay after a failed read.
 	leaseRetry = time.Second
 	// firstLeaseTimeout limits the first read, because a new session waits for it. Later reads must succeed on a slow API server too.
 	firstLeaseTimeout = 5 * time.Second

@@ -92,7 +92,7 @@ func Hostile[V any](t *testing.T, name, example, grammar string, parse func(stri
 }
 
 // ExpectPushedJSON compares the JSON that a filter sends to nginx with the expected text. That format must stay stable,
-// because workers of older releases read it during an upgrade, and it is stored on disk.
+// because workers of the previous release read it during an upgrade, and it is stored on disk.
 func ExpectPushedJSON(t *testing.T, got []byte, want string) {
 	t.Helper()
 	if string(got) != want {
