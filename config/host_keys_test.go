@@ -24,3 +24,14 @@ func TestGroupWideValuesOmitDefaultsAndPerHostKeys(t *testing.T) {
 		t.Errorf("the keys are %q", got)
 	}
 }
+
+// "guardLoosePaths: false" turns a guard off that is on without the key, so a host with that line differs from one without it.
+func TestGroupWideValuesIncludeADefaultThatHasAnEffectIfWritten(t *testing.T) {
+	for _, key := range keysWithExceptions() {
+		c := Default()
+		c.MarkExplicit(key)
+		if got := slices.Sorted(maps.Keys(c.GroupWideValues())); !slices.Equal(got, []string{key}) {
+			t.Errorf("with %s written, the keys are %q", key, got)
+		}
+	}
+}
