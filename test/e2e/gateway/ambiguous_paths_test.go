@@ -402,6 +402,8 @@ func TestDefaultGuardOfLoosePaths(t *testing.T) {
 	f.addIngress("limits.test", "/office", snippet("allow 10.99.0.0/24; deny all;"))
 	f.addIngress("limits.test", "/members", snippet(banBots+`if ($cookie_user = "") { return 302 /login; }`))
 	f.addHTTPRoute("two.gw", "-> next", ruleWithAuth(`{path: {value: /admin}}`))
+	f.addHTTPRoute("split.gw", `{backendRefs: [{name: next, port: 80, weight: 999}, {name: web, port: 80, weight: 1}]}`,
+		ruleWithAuth(`{path: {value: /admin}}`))
 	f.addHTTPRoute("*.wild.gw", ruleWithAuth(`{path: {value: /Admin}}`), "-> web")
 	f.addHTTPRoute("a.wild.gw", `{path: {value: /shop}} -> web`)
 	f.addHTTPRoute("capitals.gw", "-> web", ruleWithAuth(`{path: {type: RegularExpression, value: '/Reports/\d+'}}`))
@@ -416,6 +418,8 @@ func TestDefaultGuardOfLoosePaths(t *testing.T) {
 		"limits.test /OFFICE -> 400", "limits.test /Members -> 400", "slashes.test /ADMIN -> 400",
 		// Another Service has other pages.
 		"two.gw /ADMIN -> 200",
+		// The backends of one rule have the same pages, so it does not matter which of them is drawn.
+		"split.gw /ADMIN -> 400", "split.gw /Other/ -> 200",
 		// No slash is added.
 		"regex.test /users -> 200", "regex.test /USERS/7 -> 401", "a.gw /admin -> 200",
 		// The route's own snippet, limits and permanent redirects do not count.

@@ -124,7 +124,7 @@ function _M.new(deps)
             -- The checks are compared only for another rule than that of the real request. The routes of the request's own rule may have
             -- different checks too, but the traffic split could have sent the request to any of them anyway.
             local is_other_rule = rule ~= r.matched_rule
-            if reading.loose and not loose.concerns(route, r.route, reading.loose) then
+            if reading.loose and not loose.concerns(route, r.route, r.matched_rule, reading.loose) then
                 has_open_route = has_open_route or route.unavailable ~= true
             elseif route.unavailable == true then
                 closed_route = route

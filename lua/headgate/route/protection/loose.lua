@@ -100,8 +100,7 @@ local function owner_of(route)
     return series_label.owner_of(route.label or series_label.label("", route.source))
 end
 
---- Report whether the checks of a loosely matching route concern the requests of `serving_route`.
-function _M.concerns(route, serving_route, guard)
+local function concerns_route(route, serving_route, guard)
     local namespace, service = owner_of(route)
     local serving_namespace, serving_service = owner_of(serving_route)
     local is_same_service = service ~= nil and service == serving_service
@@ -111,6 +110,17 @@ function _M.concerns(route, serving_route, guard)
     end
     local may_be_same_service = route.unavailable == true and not service and serving_service ~= nil -- an invalid rule may name none
     return guard ~= _M.SAME_SERVICE or is_same_service or may_be_same_service
+end
+
+--- Report whether the checks of a loosely matching route concern a request that `serving_route` of `serving_rule` has got. The backends of
+-- one rule stand in for each other, so a protected path of one of them is a page of the others too.
+function _M.concerns(route, serving_route, serving_rule, guard)
+    for _, variant in ipairs(serving_rule and serving_rule.variants or NONE) do
+        if concerns_route(route, variant, guard) then
+            return true
+        end
+    end
+    return concerns_route(route, serving_route, guard)
 end
 
 --- @treturn function find(host, path, strict_rule) returns a list of loose matches, or nil if a regex fails. A match has the fields `rule`
