@@ -401,6 +401,9 @@ func TestDefaultGuardOfLoosePaths(t *testing.T) {
 	f.addIngress("limits.test", "=/docs", snippet(banBots+"return 301 /docs/;"))
 	f.addIngress("limits.test", "/office", snippet("allow 10.99.0.0/24; deny all;"))
 	f.addIngress("limits.test", "/members", snippet(banBots+`if ($cookie_user = "") { return 302 /login; }`))
+	f.addIngress("canary.test", "/")
+	f.addIngress("canary.test", "/", "nginx.ingress.kubernetes.io/canary: 'true'", "nginx.ingress.kubernetes.io/canary-weight: '100'")
+	f.addIngress("canary.test", "/admin", withPassword, "example.com/uses-the-service-of-the-canary: 'true'")
 	f.addHTTPRoute("two.gw", "-> next", ruleWithAuth(`{path: {value: /admin}}`))
 	f.addHTTPRoute("split.gw", `{backendRefs: [{name: next, port: 80, weight: 999}, {name: web, port: 80, weight: 1}]}`,
 		ruleWithAuth(`{path: {value: /admin}}`))
@@ -419,7 +422,7 @@ func TestDefaultGuardOfLoosePaths(t *testing.T) {
 		// Another Service has other pages.
 		"two.gw /ADMIN -> 200",
 		// The backends of one rule have the same pages, so it does not matter which of them is drawn.
-		"split.gw /ADMIN -> 400", "split.gw /Other/ -> 200",
+		"split.gw /ADMIN -> 400", "split.gw /Other/ -> 200", "canary.test /ADMIN -> 400", "canary.test /Other/ -> 200",
 		// No slash is added.
 		"regex.test /users -> 200", "regex.test /USERS/7 -> 401", "a.gw /admin -> 200",
 		// The route's own snippet, limits and permanent redirects do not count.

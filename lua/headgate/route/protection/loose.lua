@@ -100,6 +100,26 @@ local function owner_of(route)
     return series_label.owner_of(route.label or series_label.label("", route.source))
 end
 
+local function add_services_of_canaries(route, services)
+    local canaries = route.steps and route.steps.canary
+    for _, canary in ipairs(canaries and canaries.list or NONE) do
+        services[#services + 1] = canary.upstream:match("^[^/]+/[^/]+") -- an upstream is "namespace/name/port"
+    end
+    return services
+end
+
+local function share_a_service(route, service, other_route, other_service)
+    local other_services = add_services_of_canaries(other_route, { other_service })
+    for _, name in ipairs(add_services_of_canaries(route, { service })) do
+        for _, other_name in ipairs(other_services) do
+            if name == other_name then
+                return true
+            end
+        end
+    end
+    return false
+end
+
 local function concerns_route(route, serving_route, guard)
     local namespace, service = owner_of(route)
     local serving_namespace, serving_service = owner_of(serving_route)
@@ -110,6 +130,7 @@ local function concerns_route(route, serving_route, guard)
     end
     local may_be_same_service = route.unavailable == true and not service and serving_service ~= nil -- an invalid rule may name none
     return guard ~= _M.SAME_SERVICE or is_same_service or may_be_same_service
+        or share_a_service(route, service, serving_route, serving_service)
 end
 
 --- Report whether the checks of a loosely matching route concern a request that `serving_route` of `serving_rule` has got. The backends of
