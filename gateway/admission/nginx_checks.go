@@ -98,12 +98,17 @@ func (v *Validator) testSettings(ctx context.Context, m *model.Model, verdict *V
 	return refused
 }
 
-// isDefaultVariant reports whether a profile differs from the default only in fields whose values headgate picks from a fixed set.
-// Such a profile contains no new user input, so nginx need not test it.
+// isDefaultVariant reports whether a profile differs from the default only in fields for which nginx accepts every value, as those of a
+// plain route of Gateway API do.
 func isDefaultVariant(p, defaultProfile model.Profile) bool {
-	p.BodyClass = defaultProfile.BodyClass
-	p.Steps = defaultProfile.Steps
-	return p == defaultProfile
+	refusable := func(p model.Profile) model.Profile {
+		p.BodyClass, p.BodyBuffer, p.BodyMinutes, p.RequestUnbuffered = "", 0, 0, false
+		p.Steps, p.Filters, p.BodyFilter, p.Tuning.Headers = false, false, false, false
+		p.Protocol, p.RetryOn, p.Supervised, p.Calls = "", 0, false, false
+		p.BufferSize = p.BufferKiB()
+		return p
+	}
+	return refusable(p) == refusable(defaultProfile)
 }
 
 func (v *Validator) markTested(m *model.Model) {

@@ -52,14 +52,17 @@ func Run(ctx context.Context, repository *gitops.Files, files []lint.File, optio
 	repository.ReadUnlisted, repository.AssumeDefaults = true, true
 	input := framework.NewInput(nil)
 	l.restore = repository.Read(input)
-	reports := []lint.Report{l.reportReading(input.Findings)}
-	for _, documents := range separateVariants(slices.DeleteFunc(repository.Documents(), l.isSkipped)) {
+	documents := slices.DeleteFunc(repository.Documents(), l.isSkipped)
+	variants := separateVariants(documents)
+	lendReferenced(variants, documents, named, options.Config)
+	reports := lint.RunEach(ctx, len(variants), func(i int) []lint.File {
 		// The order of the arguments decides which object is the older one.
-		result := lint.Run(ctx, slices.Concat(named[:firstFound], l.parse(documents), named[firstFound:]), options, now)
-		l.excuseVariables(result.Findings, documents)
-		reports = append(reports, result)
+		return slices.Concat(named[:firstFound], l.parse(variants[i].documents), named[firstFound:])
+	}, options, now)
+	for i, v := range variants {
+		l.excuseVariables(reports[i].Findings, v.documents)
 	}
-	merged := lint.Merge(reports)
+	merged := lint.Merge(slices.Insert(reports, 0, l.reportReading(input.Findings)))
 	l.restoreVariables(&merged)
 	merged.Skipped.Templates, merged.Skipped.Encrypted, merged.Skipped.Others = repository.CountSkipped()
 	return merged

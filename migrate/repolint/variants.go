@@ -2,6 +2,7 @@ package repolint
 
 import (
 	"bytes"
+	"hash/maphash"
 	"slices"
 
 	"headgate/gateway/admission"
@@ -14,36 +15,91 @@ type variant struct {
 	documents []gitops.Document
 	byID      map[string]gitops.Document
 	origins   map[string]bool
-	// isUnlisted is set for a file that is not deployed, and so can conflict with nothing.
-	isUnlisted bool
 }
 
+func newVariant() *variant { return &variant{byID: map[string]gitops.Document{}, origins: map[string]bool{}} }
+
 // separateVariants keeps units apart that define the same object, such as the overlays for staging and production. All other units
-// stay together, so that conflicts between applications are found. The result has at least one list.
-func separateVariants(documents []gitops.Document) (lists [][]gitops.Document) {
-	newVariant := func() *variant { return &variant{byID: map[string]gitops.Document{}, origins: map[string]bool{}} }
-	variants := []*variant{newVariant()}
+// stay together, so that conflicts between applications are found. The result has at least one variant.
+func separateVariants(documents []gitops.Document) []*variant {
+	all := []*variant{newVariant()}
+	search := variantSearch{
+		variants: all[:1:1], seed: maphash.MakeSeed(),
+		firstWithoutID: map[string]int{}, firstWithoutOrigin: map[string]int{}, firstWith: map[version]int{},
+	}
 	for _, unit := range groupByUnit(documents) {
-		at := slices.IndexFunc(variants, func(v *variant) bool { return !v.isUnlisted && !slices.ContainsFunc(unit, v.hasOtherVersion) })
-		if at < 0 || unit[0].Unlisted {
-			at = len(variants)
-			variants = append(variants, newVariant())
-			variants[at].isUnlisted = unit[0].Unlisted
+		target, isNew := newVariant(), true
+		if !unit[0].Unlisted { // A file that is not deployed can conflict with nothing.
+			target, isNew = search.place(unit, target)
+		}
+		if isNew {
+			all = append(all, target)
 		}
 		for _, d := range unit {
-			variants[at].add(d)
+			target.add(d)
 		}
 	}
-	for _, v := range variants {
-		for _, d := range documents {
-			// A route's Services, Secrets and classes may belong to a unit of another variant.
-			if _, found := v.byID[idOf(d)]; !found && !isJudged(d) {
-				v.add(d)
-			}
-		}
-		lists = append(lists, v.documents)
+	return all
+}
+
+// variantSearch finds the first variant that a unit fits into. Its maps hold lower bounds for that variant's index, so that a thousand
+// overlays of one base need not be compared in pairs.
+type variantSearch struct {
+	variants                           []*variant
+	firstWithoutID, firstWithoutOrigin map[string]int
+	firstWith                          map[version]int
+	seed                               maphash.Seed
+}
+
+type version struct {
+	id   string
+	hash uint64 // of the content, or 0 if any content fits
+}
+
+// place returns the variant for a unit, which is the empty one if no other fits.
+func (s *variantSearch) place(unit []gitops.Document, empty *variant) (_ *variant, isNew bool) {
+	at := 0
+	for _, d := range unit {
+		at = max(at, s.lowerBound(d))
 	}
-	return lists
+	for at < len(s.variants) && slices.ContainsFunc(unit, s.variants[at].hasOtherVersion) {
+		at++
+	}
+	if isNew = at == len(s.variants); isNew {
+		s.variants = append(s.variants, empty)
+	}
+	for _, d := range unit {
+		if first, known := s.firstWith[s.versionOf(d)]; !known || at < first {
+			s.firstWith[s.versionOf(d)] = at
+		}
+	}
+	return s.variants[at], isNew
+}
+
+// A document fits into a variant that has the same version of it, or into one that has neither its ID nor another result of its file.
+func (s *variantSearch) lowerBound(d gitops.Document) int {
+	skip := func(bounds map[string]int, key string, has func(*variant) bool) int {
+		for bounds[key] < len(s.variants) && has(s.variants[bounds[key]]) {
+			bounds[key]++
+		}
+		return bounds[key]
+	}
+	id := idOf(d)
+	bound := skip(s.firstWithoutID, id, func(v *variant) bool { _, found := v.byID[id]; return found })
+	if isJudged(d) {
+		bound = max(bound, skip(s.firstWithoutOrigin, d.Origin, func(v *variant) bool { return v.origins[d.Origin] }))
+	}
+	if first, known := s.firstWith[s.versionOf(d)]; known {
+		return min(bound, first)
+	}
+	return bound
+}
+
+func (s *variantSearch) versionOf(d gitops.Document) version {
+	if isOftenRepeated(d) {
+		return version{id: idOf(d)}
+	}
+	return version{idOf(d), maphash.Bytes(s.seed, d.JSON)}
 }
 
 func groupByUnit(documents []gitops.Document) (units [][]gitops.Document) {
