@@ -69,13 +69,17 @@ func (c *converter) convertProxies() (hosts []*host) {
 
 // closeHostsThatContourRejects makes the hosts fail closed that Contour does not serve, so that the migration does not publish them.
 func (c *converter) closeHostsThatContourRejects(hosts []*host) {
+	byName := map[string][]*host{}
 	for _, h := range hosts {
-		isDuplicate := func(other *host) bool { return other != h && other.name == h.name && other.gateway == h.gateway }
-		duplicateIndex := slices.IndexFunc(hosts, isDuplicate)
+		byName[h.name] = append(byName[h.name], h)
+	}
+	for _, h := range hosts {
+		namesakes := byName[h.name]
+		duplicateIndex := slices.IndexFunc(namesakes, func(other *host) bool { return other != h && other.gateway == h.gateway })
 		fqdn := h.virtualHost.Get("fqdn")
 		switch {
 		case duplicateIndex >= 0:
-			fqdn.FailClosed("%s has the same hostname, so Contour serves neither; remove one of them", hosts[duplicateIndex].root)
+			fqdn.FailClosed("%s has the same hostname, so Contour serves neither; remove one of them", namesakes[duplicateIndex].root)
 		case c.rootNamespaces != nil && !slices.Contains(c.rootNamespaces, h.root.Namespace):
 			fqdn.FailClosed("the namespace is not among Contour's root namespaces, so Contour does not serve the host")
 		}

@@ -204,7 +204,11 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 }
 
 func (c conversion) attachToCoveredRules(byRule map[*framework.Rule][]attachment, policy *framework.Object, t framework.Target) {
-	for _, r := range c.Routes() {
+	routes := []*framework.Route{t.Route}
+	if t.Route == nil {
+		routes = c.Routes()
+	}
+	for _, r := range routes {
 		rules, distance := coveredRules(policy, t, r)
 		for _, rule := range rules {
 			if !slices.ContainsFunc(byRule[rule], func(a attachment) bool { return a.spec.Object() == policy }) {
@@ -217,8 +221,7 @@ func (c conversion) attachToCoveredRules(byRule map[*framework.Rule][]attachment
 const widerScopeMessage = "in headgate, this policy applies to all of %s, not only to the section %s"
 
 func coveredRules(policy *framework.Object, target framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
-	if r != target.Route {
-		// The target is a Gateway, or another route. For another route, target.Gateway is nil, so the result is empty.
+	if target.Route == nil {
 		return rulesCoveredThroughGateway(policy, target, r)
 	}
 	for _, rule := range r.Rules {

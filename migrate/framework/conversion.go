@@ -19,8 +19,9 @@ type Conversion struct {
 	*run
 	product         Product
 	routes          []*Route
+	routesBySource  map[snapshot.Key][]*Route // nil after a change of routes
 	gateways        []*Gateway
-	policies        []*Policy
+	policies        map[snapshot.Key][]*Policy
 	pendingSettings []*settingRequest // the settings of headgate.yaml that the converter has asked for
 	// servesClassless is set if this product serves the Ingresses that name no class.
 	servesClassless bool
@@ -39,10 +40,8 @@ type Conversion struct {
 // Objects returns the input objects of a kind, sorted by namespace and name. Two products may use the same name for a custom resource, each
 // in its own API group. Objects then returns only the objects in this product's group.
 func (c *Conversion) Objects(kind string) []*Object {
-	return slices.DeleteFunc(c.in.Objects(kind), func(o *Object) bool {
-		isProductKind := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
-		return isProductKind && c.customResourceKindOf(o) == nil
-	})
+	isProductKind := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
+	return slices.DeleteFunc(c.in.Objects(kind), func(o *Object) bool { return isProductKind && c.customResourceKindOf(o) == nil })
 }
 
 func (c *Conversion) customResourceKindOf(o *Object) *Kind {

@@ -320,7 +320,7 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 				all = append(all, Target{Gateway: g, Section: t.Section})
 			}
 		}
-		for _, r := range c.routes {
+		for _, r := range c.routesFrom(snapshot.Key{Namespace: o.Namespace, Name: t.Name}) {
 			if isTarget(r.Source) {
 				all = append(all, Target{Route: r, Section: t.Section})
 			}

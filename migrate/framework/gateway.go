@@ -107,7 +107,7 @@ func (r *Route) parentRefNamespace(ref gatewayv1.ParentReference) string {
 // attachRoutes chooses the final names of the Gateways, and points the parentRefs of all routes to them.
 func (c *Conversion) attachRoutes() {
 	c.dropRefusedListeners()
-	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool {
+	c.deleteRoutes(func(r *Route) bool {
 		attachesToNothing := len(r.On) == 0 && len(r.Parents) == 0
 		return len(r.Rules) == 0 || attachesToNothing
 	})

@@ -49,7 +49,7 @@ func classIncludes(class config.IngressClass, name string) bool {
 func (c *Conversion) adopt(textsBeforeConversion map[any]string) {
 	c.adoptGateways(textsBeforeConversion)
 	c.adoptClasses()
-	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.Adoption.Includes(r.Source) })
+	c.deleteRoutes(func(r *Route) bool { return c.Adoption.Includes(r.Source) })
 	c.dropUnusedGateways()
 	// The daemon would otherwise take IngressRoutes that need no copy for forgotten routes, and block their hosts.
 	c.confirmUncopied()
@@ -70,7 +70,7 @@ func (c *Conversion) dropUnusedGateways() {
 		generatedAndUnneeded := g.Source == nil && !slices.Contains(needed, g)
 		return c.Adoption.Includes(g.Source) || generatedAndUnneeded
 	}
-	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.isPortRedirect(r) && slices.ContainsFunc(r.Gateways, unused) })
+	c.deleteRoutes(func(r *Route) bool { return c.isPortRedirect(r) && slices.ContainsFunc(r.Gateways, unused) })
 	c.gateways = slices.DeleteFunc(c.gateways, unused)
 	for _, installation := range c.ownInstallations {
 		installation.Gateways = slices.DeleteFunc(installation.Gateways, unused)

@@ -123,21 +123,45 @@ func (c *Conversion) PolicyIn(namespace string, from Field, name string, spec Ma
 	if limits, has := spec["limits"].([]Map); has {
 		spec["limits"] = validLimits(from, limits)
 	}
-	at := slices.IndexFunc(c.policies, func(p *Policy) bool {
-		return p.Namespace == namespace && p.Name == name && report.CompactJSON(p.Spec) == report.CompactJSON(spec)
-	})
+	key := snapshot.Key{Namespace: namespace, Name: name}
+	at := slices.IndexFunc(c.policies[key], func(p *Policy) bool { return report.CompactJSON(p.Spec) == report.CompactJSON(spec) })
 	if at < 0 {
-		at = len(c.policies)
-		c.policies = append(c.policies, &Policy{Namespace: namespace, Name: name, Spec: spec})
+		if c.policies == nil {
+			c.policies = map[snapshot.Key][]*Policy{}
+		}
+		at = len(c.policies[key])
+		c.policies[key] = append(c.policies[key], &Policy{Namespace: namespace, Name: name, Spec: spec})
 	}
-	c.policies[at].from = append(c.policies[at].from, from)
-	return c.policies[at]
+	policy := c.policies[key][at]
+	policy.from = append(policy.from, from)
+	return policy
 }
 
 // The caller may still change the route.
 func (c *Conversion) AddRoute(r *Route) *Route {
-	c.routes = append(c.routes, r)
+	c.routes, c.routesBySource = append(c.routes, r), nil
 	return r
+}
+
+func (c *Conversion) deleteRoutes(isUnwanted func(*Route) bool) {
+	c.routes, c.routesBySource = slices.DeleteFunc(c.routes, isUnwanted), nil
+}
+
+// routesFrom returns the routes that come from objects of that name. The name "" stands for the whole namespace.
+func (c *Conversion) routesFrom(source snapshot.Key) []*Route {
+	if c.routesBySource == nil {
+		c.routesBySource = map[snapshot.Key][]*Route{}
+		for _, r := range c.routes {
+			if r.Source == nil {
+				continue
+			}
+			for _, name := range slices.Compact([]string{r.Source.Name, ""}) {
+				key := snapshot.Key{Namespace: r.Source.Namespace, Name: name}
+				c.routesBySource[key] = append(c.routesBySource[key], r)
+			}
+		}
+	}
+	return c.routesBySource[source]
 }
 
 func (c *Conversion) Routes() []*Route { return slices.Clone(c.routes) }

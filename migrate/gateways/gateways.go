@@ -27,7 +27,9 @@ type Layout struct {
 	Key snapshot.Key
 	// listeners holds all listeners. The first maxListeners go into the Gateway, and the rest into ListenerSets.
 	listeners       []gatewayv1.Listener
-	routeNamespaces [][]string // for each listener, the namespaces of its routes
+	routeNamespaces [][]string       // for each listener, the namespaces of its routes
+	byHostname      map[string][]int // positions in listeners; "*" stands for a listener without a hostname
+	names           map[string]bool
 }
 
 // Label makes a hostname usable in the name of a listener or object. "*.a.test" becomes "wildcard.a.test", and "" becomes "any-host".
@@ -61,19 +63,21 @@ func (layout *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host str
 	if host != "" {
 		l.Hostname = new(gatewayv1.Hostname(host))
 	}
+	if layout.names == nil {
+		layout.names, layout.byHostname = map[string]bool{}, map[string][]int{}
+	}
+	hostname := cmp.Or(host, "*")
+	layout.names[string(l.Name)], layout.byHostname[hostname] = true, append(layout.byHostname[hostname], len(layout.listeners))
 	layout.listeners = append(layout.listeners, l)
 	layout.routeNamespaces = append(layout.routeNamespaces, nil)
 }
 
 func (layout *Layout) listenerName(port int, protocol gatewayv1.ProtocolType, host string) gatewayv1.SectionName {
-	isFree := func(name string) bool {
-		return !slices.ContainsFunc(layout.listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == name })
-	}
-	if port == 80 && protocol == gatewayv1.HTTPProtocolType && isFree("http") {
+	if port == 80 && protocol == gatewayv1.HTTPProtocolType && !layout.names["http"] {
 		return "http"
 	}
 	usesTLS := protocol == gatewayv1.HTTPSProtocolType || protocol == gatewayv1.TLSProtocolType
-	if port == 443 && usesTLS && isFree(Label(host)) {
+	if port == 443 && usesTLS && !layout.names[Label(host)] {
 		return gatewayv1.SectionName(Label(host))
 	}
 	name := fmt.Sprintf("%s-%d", strings.ToLower(string(protocol)), port)
@@ -89,23 +93,18 @@ func (layout *Layout) Covers(port int, protocol gatewayv1.ProtocolType, host str
 
 // The protocol "" matches every protocol.
 func (layout *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) int {
-	bestIndex, longestSuffix := -1, -1
-	for i, l := range layout.listeners {
-		protocolMatches := protocol == "" || l.Protocol == protocol
-		if int(l.Port) != port || !protocolMatches {
-			continue
-		}
-		name := hostOf(l)
-		if name == host {
-			return i
-		}
-		suffix, isWildcard := strings.CutPrefix(cmp.Or(name, "*"), "*")
-		if isWildcard && strings.HasSuffix(host, suffix) && len(suffix) > longestSuffix {
-			bestIndex = i
-			longestSuffix = len(suffix)
+	patterns := []string{host}
+	for start := range len(host) + 1 { // the longest wildcard first
+		patterns = append(patterns, "*"+host[start:])
+	}
+	for _, pattern := range patterns {
+		for _, i := range layout.byHostname[pattern] {
+			if l := layout.listeners[i]; int(l.Port) == port && (protocol == "" || l.Protocol == protocol) {
+				return i
+			}
 		}
 	}
-	return bestIndex
+	return -1
 }
 
 // Attach allows routes from the namespaces on the listener that serves a host and port. It returns a parent reference to that

@@ -51,11 +51,12 @@ type Files struct {
 	// prints them without a file name.
 	Silence func() (restore func())
 
-	content      map[string][]byte // every file that was added, or read from the Repository, by its absolute path
-	undecoded    map[string][]byte // the same files as they are on disk
-	addedFiles   []string          // the absolute paths of the files that were passed to Add, in order
-	displayNames map[string]string // the name that the user wrote for each added file, by its absolute path
-	unreadable   findingCollector  // about the files that were passed to AddUnreadable
+	content      map[string][]byte         // every file that was added, or read from the Repository, by its absolute path
+	undecoded    map[string][]byte         // the same files as they are on disk
+	addedEntries map[string]*folderEntries // the same files, and the folders above them, by the folder that holds them
+	addedFiles   []string                  // the absolute paths of the files that were passed to Add, in order
+	displayNames map[string]string         // the name that the user wrote for each added file, by its absolute path
+	unreadable   findingCollector          // about the files that were passed to AddUnreadable
 
 	input     *framework.Input // the input of the migration, to which Read adds the objects
 	documents []Document
@@ -112,12 +113,15 @@ func (f *Files) Add(name string, content []byte) {
 		f.content = map[string][]byte{}
 		f.undecoded = map[string][]byte{}
 		f.displayNames = map[string]string{}
+		f.addedEntries = map[string]*folderEntries{}
 	}
 	file := resolvePath(cmp.Or(f.WorkDir, "/"), name)
 	if _, known := f.displayNames[file]; !known {
 		f.store(file, content)
 		f.displayNames[file] = path.Clean(name)
 		f.addedFiles = append(f.addedFiles, file)
+		added := f.entriesOf(path.Dir(file))
+		added.files = append(added.files, file)
 	}
 }
 

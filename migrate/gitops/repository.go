@@ -58,17 +58,23 @@ func (f *Files) store(file string, content []byte) {
 	}
 }
 
+type folderEntries struct{ files, folders []string }
+
+// entriesOf adds the folder to those above it, if it is new.
+func (f *Files) entriesOf(folder string) *folderEntries {
+	if f.addedEntries[folder] == nil {
+		f.addedEntries[folder] = &folderEntries{}
+		if parent := path.Dir(folder); parent != folder {
+			above := f.entriesOf(parent)
+			above.folders = append(above.folders, folder)
+		}
+	}
+	return f.addedEntries[folder]
+}
+
 func (f *Files) listFolder(folder string) (files, folders []string) {
-	for _, file := range f.addedFiles {
-		relativePath, isBelowFolder := strings.CutPrefix(file, strings.TrimSuffix(folder, "/")+"/")
-		if !isBelowFolder {
-			continue
-		}
-		if subfolder, _, isInSubfolder := strings.Cut(relativePath, "/"); isInSubfolder {
-			folders = append(folders, path.Join(folder, subfolder))
-		} else {
-			files = append(files, file)
-		}
+	if added := f.addedEntries[path.Clean(folder)]; added != nil {
+		files, folders = slices.Clone(added.files), slices.Clone(added.folders)
 	}
 	if f.Repository != nil {
 		entries, _ := f.Repository.ReadDir(folder) // callers report a folder without entries as missing

@@ -8,6 +8,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/migrate/framework"
+	"headgate/migrate/overlap"
 )
 
 // selector is one match of a rule, for one hostname on one listener. This file compares selectors to find requests that Kong and
@@ -38,21 +39,34 @@ type selector struct {
 // happen because Kong has one router for all Ingresses, routes and listeners, and ranks matches differently than Gateway API.
 func keepPrecedence(rules []*rule) {
 	var all []selector
+	var index overlap.Index
+	ofRule := map[*rule][]selector{}
 	for _, r := range rules {
 		if r.route.IsHTTP() {
-			all = append(all, r.selectors()...)
+			ofRule[r] = r.selectors()
+		}
+		for _, s := range ofRule[r] {
+			index.Add(s.area(), len(all))
+			all = append(all, s)
 		}
 	}
-	// blockBarePath may add a rule to the route, so call it only once for each rule. The selectors of a rule are adjacent in the list.
-	for i, s := range all {
-		isFirstOfRule := i == 0 || all[i-1].rule != s.rule
-		if isFirstOfRule {
-			s.blockBarePath(all)
+	neighbors := func(s selector) (found []selector) {
+		for _, at := range index.Find(s.area()) {
+			found = append(found, all[at])
+		}
+		return found
+	}
+	for _, r := range rules {
+		if selectors := ofRule[r]; len(selectors) > 0 { // blockBarePath may add a rule to the route, so call it only once for each rule.
+			selectors[0].blockBarePath(neighbors)
 		}
 	}
 	for _, protected := range all {
-		for _, rival := range all {
-			if rivalBypassesChecks(protected, rival, all) {
+		if protected.accessFingerprint == "" {
+			continue
+		}
+		for _, rival := range neighbors(protected) {
+			if rivalBypassesChecks(protected, rival, ofRule[protected.rule]) {
 				rival.reportField.FailClosed("Kong sends some of this rule's requests to %s, which restricts access, but Gateway API would not; "+
 					"change the matches so that they do not overlap, or give both the same plugins", protected.route.Source)
 			}
@@ -60,10 +74,12 @@ func keepPrecedence(rules []*rule) {
 	}
 }
 
+func (s selector) area() overlap.Area { return overlap.Area{Host: s.host, PathPrefix: s.literalPrefix} }
+
 // rivalBypassesChecks reports whether the migration would let requests bypass the access checks of protected. That happens if Kong gives
 // those requests to protected, but headgate gives them to rival.
-func rivalBypassesChecks(protected, rival selector, all []selector) bool {
-	rivalLacksChecks := protected.accessFingerprint != "" && protected.accessFingerprint != rival.accessFingerprint
+func rivalBypassesChecks(protected, rival selector, ofProtectedRule []selector) bool {
+	rivalLacksChecks := protected.accessFingerprint != rival.accessFingerprint
 	rivalHasBackend := len(rival.BackendRefs) > 0
 	if !rivalLacksChecks || !rivalHasBackend || !protected.overlaps(rival) {
 		return false
@@ -74,14 +90,13 @@ func rivalBypassesChecks(protected, rival selector, all []selector) bool {
 		return false
 	}
 	// headgate ranks only the selectors of one listener against each other, and protected may be on another listener than rival.
-	headgatePrefersProtected := slices.ContainsFunc(all, func(candidate selector) bool { return candidate.keepsRequestsOf(protected, rival) })
-	return !headgatePrefersProtected
+	return !slices.ContainsFunc(ofProtectedRule, func(candidate selector) bool { return candidate.keepsRequestsOf(protected, rival) })
 }
 
 // blockBarePath handles a prefix with a trailing slash. For example, /a/ is public, and "/" needs an API key. Kong sends the "bare" path /a
 // to the protected rule. In Gateway API, the prefix /a/ also matches /a, which would become public. To prevent that, blockBarePath adds a
 // rule that responds to exactly /a with 404. In this example, s is the selector of the public rule.
-func (s selector) blockBarePath(all []selector) {
+func (s selector) blockBarePath(neighbors func(selector) []selector) {
 	// In the example, s.StringPrefix is /a/, and s.literalPrefix is the bare path /a.
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" {
 		return
@@ -92,7 +107,7 @@ func (s selector) blockBarePath(all []selector) {
 		}
 		return other.overlaps(s) && other.literalPrefix != s.literalPrefix && other.mayMatch(s.literalPrefix)
 	}
-	if !slices.ContainsFunc(all, protectsBarePath) {
+	if !slices.ContainsFunc(neighbors(s), protectsBarePath) {
 		return
 	}
 	match := s.rule.Matches[0]
@@ -153,11 +168,7 @@ func textOrEmpty[T ~string](optional *T) string {
 }
 
 func (r *rule) hostsAndListeners() (all []selector) {
-	hosts := r.route.Hostnames
-	if len(hosts) == 0 {
-		hosts = []string{""}
-	}
-	for _, host := range hosts {
+	for _, host := range hostsOrAll(r.route) {
 		// All Ingresses of one host get the same listeners, so one selector is enough. route.On lists the listeners that are generated for a
 		// converted Ingress, and is empty for a Gateway API route.
 		isConvertedIngress := len(r.route.On) > 0
@@ -268,12 +279,9 @@ func (s selector) rankInHeadgate() []int {
 	return []int{hostRank, pathTypeRank, s.pathLength, methodRank, s.headerCount}
 }
 
-// keepsRequestsOf reports whether s keeps rival from taking the requests of protected in headgate. For that, s must be a selector of the
-// same rule and match as protected, must be on the same listener as rival, and must outrank rival.
+// keepsRequestsOf reports whether s keeps rival from taking the requests of protected in headgate. For that, s, which is of the same rule,
+// must have the same match as protected, must be on the same listener as rival, and must outrank rival.
 func (s selector) keepsRequestsOf(protected, rival selector) bool {
-	if s.rule != protected.rule {
-		return false
-	}
 	sameMatch := s.pathType == protected.pathType && s.literalPrefix == protected.literalPrefix && s.method == protected.method
 	sameListener := s.gateway == rival.gateway && s.listener == rival.listener
 	// The requests in question are for the narrower of the hosts of protected and rival. If s covers either host, it covers that one.

@@ -8,6 +8,7 @@ import (
 
 	"headgate/internal/textfile"
 	"headgate/migrate/framework"
+	"headgate/migrate/overlap"
 )
 
 const statusFound, statusUpgradeRequired = 302, 426
@@ -20,24 +21,37 @@ const statusFound, statusUpgradeRequired = 302, 426
 func shareTLS(routes []*framework.Route) {
 	isHTTPOnlyIngress := func(r *framework.Route) bool { return len(r.On) == 1 }
 	var needsHTTPS []*framework.Route
-	for _, r := range routes {
-		hasHTTPS := len(r.On) > 1
-		requiresHTTPS := isHTTPOnlyIngress(r) && statusForPlainHTTP(r) != 0
-		if hasHTTPS || requiresHTTPS {
+	addHTTPS := func(r *framework.Route) {
+		https := framework.HTTPS("", "") // without a Secret, the host's existing certificate is used
+		https.Gateway = r.On[0].Gateway
+		r.On = append(r.On, https)
+		needsHTTPS = append(needsHTTPS, r)
+	}
+	var index overlap.Index
+	for i, r := range routes {
+		for _, host := range hostsOrAll(r) {
+			index.Add(overlap.Area{Host: host}, i)
+		}
+		if hasHTTPS := len(r.On) > 1; hasHTTPS {
 			needsHTTPS = append(needsHTTPS, r)
+		} else if isHTTPOnlyIngress(r) && statusForPlainHTTP(r) != 0 {
+			addHTTPS(r)
 		}
 	}
+	type gatewayAndHost struct{ gateway, host string }
+	isShared := map[gatewayAndHost]bool{}
 	for i := 0; i < len(needsHTTPS); i++ { // A route that gets HTTPS joins the list, because it may have further hosts to share.
 		current := needsHTTPS[i]
-		for _, r := range routes {
-			if !isHTTPOnlyIngress(r) || r.On[0].Gateway != current.On[0].Gateway {
+		for _, host := range hostsOrAll(current) {
+			shared := gatewayAndHost{current.On[0].Gateway, host}
+			if isShared[shared] {
 				continue
 			}
-			if r == current || sharesHost(r, current) {
-				https := framework.HTTPS("", "") // without a Secret, the host's existing certificate is used
-				https.Gateway = r.On[0].Gateway
-				r.On = append(r.On, https)
-				needsHTTPS = append(needsHTTPS, r)
+			isShared[shared] = true
+			for _, at := range index.Find(overlap.Area{Host: host}) {
+				if r := routes[at]; isHTTPOnlyIngress(r) && r.On[0].Gateway == shared.gateway && sharesHost(r, current) {
+					addHTTPS(r)
+				}
 			}
 		}
 	}
@@ -115,4 +129,11 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 		httpRule.Policies = []*framework.Policy{c.Policy(r.Source.Get("metadata.name"), "https-only", spec)}
 	}
 	c.AddRoute(plainHTTPRoute)
+}
+
+func hostsOrAll(r *framework.Route) []string {
+	if len(r.Hostnames) == 0 {
+		return []string{""}
+	}
+	return r.Hostnames
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"headgate/migrate/overlap"
 	"headgate/migrate/traefik/rule"
 )
 
@@ -27,16 +28,20 @@ func (t *translation) noteWrongScheme(r *router, e *entryPoint) {
 
 // routers must be sorted by descending priority.
 func (t *translation) noteShadowed(e *entryPoint, routers []*router) {
+	var earlierRouters overlap.Index
 	for i, r := range routers {
 		for _, m := range r.matches {
 			coversMatch := func(other rule.Match) bool { return other.Covers(m) }
-			takesRequests := func(earlier *router) bool {
-				return earlier.source != r.source && slices.ContainsFunc(earlier.matches, coversMatch)
+			for _, at := range earlierRouters.Find(m.Area()) {
+				if earlier := routers[at]; earlier.source != r.source && slices.ContainsFunc(earlier.matches, coversMatch) {
+					t.noteUnusedRouter(r, "on entry point %s, %s matches the same requests with the same or a higher priority, and gets them",
+						e.name, earlier.source)
+					break
+				}
 			}
-			if winner := slices.IndexFunc(routers[:i], takesRequests); winner >= 0 {
-				t.noteUnusedRouter(r, "on entry point %s, %s matches the same requests with the same or a higher priority, and gets them",
-					e.name, routers[winner].source)
-			}
+		}
+		for _, m := range r.matches {
+			earlierRouters.Add(m.Area(), i)
 		}
 	}
 }

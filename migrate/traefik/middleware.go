@@ -73,18 +73,27 @@ type scope struct {
 	inFileProvider bool
 }
 
+func (t *translation) indexOf(kind string) map[string][]*framework.Object {
+	if t.objectsByName[kind] == nil {
+		index := map[string][]*framework.Object{}
+		for _, o := range t.Objects(kind) {
+			for _, reference := range []string{o.Namespace + "/" + o.Name, normalizeName(o.Namespace+"-"+o.Name) + "@kubernetescrd"} {
+				index[reference] = append(index[reference], o)
+			}
+		}
+		t.objectsByName[kind] = index
+	}
+	return t.objectsByName[kind]
+}
+
 // If resolveObject returns nil, it has made the routes that depend on refField fail closed.
 func (t *translation) resolveObject(s scope, kind, name, namespace string, refField framework.Field) *framework.Object {
+	reference := name
 	name, provider, qualified := strings.Cut(name, "@")
-	var found []*framework.Object
-	for _, o := range t.Objects(kind) {
-		// A reference is either NAMESPACE-NAME@kubernetescrd, or a plain name with an optional namespace.
-		matchesQualifiedName := provider == "kubernetescrd" && normalizeName(o.Namespace+"-"+o.Name) == name
-		matchesPlainName := !qualified && o.Name == name && o.Namespace == cmp.Or(namespace, s.namespace)
-		if matchesQualifiedName || matchesPlainName {
-			found = append(found, o)
-		}
+	if !qualified {
+		reference = cmp.Or(namespace, s.namespace) + "/" + name
 	}
+	found := t.indexOf(kind)[reference]
 	isInAnnotationOrFlag := s.namespace == ""
 	switch {
 	case qualified && provider != "kubernetescrd":

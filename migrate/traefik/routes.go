@@ -11,6 +11,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/migrate/framework"
+	"headgate/migrate/overlap"
 	"headgate/migrate/traefik/rule"
 )
 
@@ -352,18 +353,20 @@ func isPostgres(backend gatewayv1.HTTPBackendRef) bool {
 func (t *translation) routeFor(
 	source *framework.Object, kind, host string, listener framework.Listener, dependsOn []framework.Field,
 ) *framework.Route {
-	for _, r := range t.routes {
-		sameOrigin := r.Source == source && r.Kind == kind
-		// Until addRoutes merges the routes, each has exactly one.
-		if sameOrigin && r.On[0] == listener && onlyHostname(r) == host {
+	origin := routeOrigin{source, kind, host}
+	for _, r := range t.routesByOrigin[origin] {
+		if r.On[0] == listener { // Until addRoutes merges the routes, each has exactly one.
 			return r
 		}
 	}
-	hostnames := strings.Fields(host)
-	t.routes = append(t.routes, &framework.Route{
-		Source: source, Kind: kind, Hostnames: hostnames, On: []framework.Listener{listener}, From: dependsOn,
-	})
-	return t.routes[len(t.routes)-1]
+	r := &framework.Route{Source: source, Kind: kind, Hostnames: strings.Fields(host), On: []framework.Listener{listener}, From: dependsOn}
+	t.routes, t.routesByOrigin[origin] = append(t.routes, r), append(t.routesByOrigin[origin], r)
+	return r
+}
+
+type routeOrigin struct {
+	source     *framework.Object
+	kind, host string
 }
 
 // onlyHostname returns the hostname of a route that has not been merged yet, or "" if the route serves all hosts.
@@ -372,12 +375,19 @@ func onlyHostname(r *framework.Route) string { return cmp.Or(r.Hostnames...) }
 // copyHTTPRoutesToMTLSGateways handles hosts that were moved to a separate Gateway because they require client certificates. A
 // hostname resolves to only one Gateway, so that Gateway must serve the host's plain HTTP routes too.
 func (t *translation) copyHTTPRoutesToMTLSGateways() {
-	for _, httpRoute := range slices.Clone(t.routes) {
-		for _, httpsRoute := range slices.Clone(t.routes) {
+	routes := slices.Clone(t.routes)
+	var onMTLSGateways overlap.Index
+	for i, r := range routes {
+		if _, isMoved := t.mtlsGateways[r.On[0].Gateway]; isMoved {
+			onMTLSGateways.Add(overlap.Area{Host: onlyHostname(r)}, i)
+		}
+	}
+	for _, httpRoute := range routes {
+		for _, at := range onMTLSGateways.Find(overlap.Area{Host: onlyHostname(httpRoute)}) {
+			httpsRoute := routes[at]
 			httpsHost := onlyHostname(httpsRoute)
 			listener := httpRoute.On[0]
-			originalGateway, isOnMTLSGateway := t.mtlsGateways[httpsRoute.On[0].Gateway]
-			if !isOnMTLSGateway || originalGateway != listener.Gateway {
+			if originalGateway := t.mtlsGateways[httpsRoute.On[0].Gateway]; originalGateway != listener.Gateway {
 				continue
 			}
 			httpHost := rule.Host{Name: onlyHostname(httpRoute)}
@@ -396,17 +406,18 @@ func (t *translation) copyHTTPRoutesToMTLSGateways() {
 
 func (t *translation) mergeEqualRoutes(canMerge func(into, r *framework.Route) bool, merge func(into, r *framework.Route)) {
 	var kept []*framework.Route
+	keptBySource := map[*framework.Object][]*framework.Route{}
 	for _, r := range t.routes {
-		at := slices.IndexFunc(kept, func(into *framework.Route) bool {
-			sameOrigin := into.Source == r.Source && into.Kind == r.Kind
-			return sameOrigin && reflect.DeepEqual(into.Rules, r.Rules) && canMerge(into, r)
+		siblings := keptBySource[r.Source]
+		at := slices.IndexFunc(siblings, func(into *framework.Route) bool {
+			return into.Kind == r.Kind && reflect.DeepEqual(into.Rules, r.Rules) && canMerge(into, r)
 		})
 		if at < 0 {
-			kept = append(kept, r)
+			kept, keptBySource[r.Source] = append(kept, r), append(siblings, r)
 			continue
 		}
-		merge(kept[at], r)
-		kept[at].From = append(kept[at].From, r.From...)
+		merge(siblings[at], r)
+		siblings[at].From = append(siblings[at].From, r.From...)
 	}
 	t.routes = kept
 }

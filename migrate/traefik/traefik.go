@@ -131,6 +131,9 @@ type translation struct {
 	// pendingSettings holds keys of headgate.yaml whose values are collected from several places, such as trustedProxies.
 	pendingSettings map[string]*pendingSetting
 	routes          []*framework.Route // the generated routes, until addRoutes merges them and adds them to the output
+	routesByOrigin  map[routeOrigin][]*framework.Route
+	// objectsByName has, for each kind, the objects under both forms of a reference: NAMESPACE/NAME and NAMESPACE-NAME@kubernetescrd.
+	objectsByName map[string]map[string][]*framework.Object
 	// Hosts that require client certificates are moved to a Gateway of their own. mtlsGateways maps each such Gateway to the original one.
 	mtlsGateways map[string]string
 	// http1Ports marks the Service ports that some router reaches with plain HTTP/1.
@@ -168,6 +171,8 @@ func (t *translation) addSettingValues(from framework.Field, key string, values 
 func convert(c *framework.Conversion) {
 	t := &translation{
 		Conversion:               c,
+		routesByOrigin:           map[routeOrigin][]*framework.Route{},
+		objectsByName:            map[string]map[string][]*framework.Object{},
 		middlewareSteps:          map[string][]*step{},
 		pendingSettings:          map[string]*pendingSetting{},
 		idleReasons:              map[*framework.Object][]string{},

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"headgate/migrate/overlap"
 )
 
 // Match is one alternative of a Traefik rule: a set of requests that a single Gateway API match can describe. The zero value matches all
@@ -84,6 +86,19 @@ func (h Host) intersect(other Host) (Host, bool) {
 		return other, true
 	}
 	return h, other.includesInTraefik(h)
+}
+
+// Area leaves the host open if Traefik has a pattern for it, because Name only approximates that.
+func (m Match) Area() (a overlap.Area) {
+	if m.Host.traefikPattern == nil {
+		a.Host = m.Host.Name
+	}
+	for _, required := range m.Path.required {
+		if len(required.literalPrefix) > len(a.PathPrefix) {
+			a.PathPrefix = required.literalPrefix
+		}
+	}
+	return a
 }
 
 // Intersect returns a match for the requests that satisfy both matches. found is false if there are certainly no such requests.

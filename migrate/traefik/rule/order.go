@@ -3,6 +3,8 @@ package rule
 import (
 	"math"
 	"slices"
+
+	"headgate/migrate/overlap"
 )
 
 // Two orders matter in this file. "Priority" is Traefik's order, and says which target should get a request. "Rank" is the order of Gateway
@@ -42,6 +44,7 @@ func Order[T any](claims []Claim[T], interchangeable func(intended, substitute T
 
 type ordering[T any] struct {
 	claims          []Claim[T]
+	index           overlap.Index // of claims
 	interchangeable func(intended, substitute T) bool
 }
 
@@ -78,23 +81,23 @@ func steals[T any](c *Claim[T], rank []int, victim *Claim[T]) (Match, bool) {
 	if victim.position >= c.position {
 		return Match{}, false
 	}
-	overlap, found := victim.Intersect(c.Match)
+	both, found := victim.Intersect(c.Match)
 	if !found {
-		return overlap, false
+		return both, false
 	}
 	// Both claims match the overlap in Traefik, but a translated hostname can be narrower. For example, the Traefik pattern `.*example\.com`
 	// matches myexample.com, and its translation *.example.com does not. Includes tests the translation.
-	if !c.Host.Includes(overlap.Host.Name) {
-		return overlap, false
+	if !c.Host.Includes(both.Host.Name) {
+		return both, false
 	}
-	if !victim.Host.Includes(overlap.Host.Name) {
-		return overlap, true
+	if !victim.Host.Includes(both.Host.Name) {
+		return both, true
 	}
-	return overlap, slices.Compare(rank, victim.rank()) >= 0 // On a tie, c may win too.
+	return both, slices.Compare(rank, victim.rank()) >= 0 // On a tie, c may win too.
 }
 
 func (o *ordering[T]) add(c Claim[T]) {
-	for i := range o.claims {
+	for _, i := range o.index.Find(c.Area()) {
 		existing := &o.claims[i]
 		// Only a claim that covers c's host, method, headers and query can make c redundant, or narrow its path.
 		cHasPriority := c.position < existing.position
@@ -118,6 +121,7 @@ func (o *ordering[T]) add(c Claim[T]) {
 		}
 	}
 	o.addOverlapClaims(&c, c.rank(), o.interchangeable)
+	o.index.Add(c.Area(), len(o.claims))
 	o.claims = append(o.claims, c)
 }
 
@@ -140,23 +144,23 @@ func (o *ordering[T]) makesRedundant(existing, c *Claim[T]) bool {
 // impossible, it sets c.StealsFrom. rank is c.rank(), unless c is only a part of a claim. It is then the rank of the whole claim.
 func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable func(intended, substitute T) bool) {
 	outranksC := func(m Match) bool { return slices.Compare(m.rank(), rank) > 0 }
-	for i := range len(o.claims) {
-		overlap, stolen := steals(c, rank, &o.claims[i])
+	for _, i := range o.index.Find(c.Area()) {
+		both, stolen := steals(c, rank, &o.claims[i])
 		if !stolen || interchangeable(o.claims[i].Target, c.Target) {
 			continue
 		}
 		victim := o.claims[i]
 		// The extra claim must outrank c. If it does not, write its path as a long regular expression, which outranks a prefix and any shorter
 		// regular expression. That is pointless if c has an exact path, which always ranks higher.
-		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && !outranksC(overlap) {
-			overlap.Path = intersectionAsLongPattern(victim.Path, c.Path)
+		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && !outranksC(both) {
+			both.Path = intersectionAsLongPattern(victim.Path, c.Path)
 		}
-		if !outranksC(overlap) || len(o.claims) > maxClaims {
+		if !outranksC(both) || len(o.claims) > maxClaims {
 			c.StealsFrom = &victim.Target
 			continue
 		}
 		overlapClaim := victim
-		overlapClaim.Match = overlap
+		overlapClaim.Match = both
 		o.add(overlapClaim)
 	}
 }
