@@ -1,7 +1,10 @@
 package repolint
 
 import (
+	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +12,9 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 
 	"headgate/config"
+	"headgate/gateway/admission"
+	"headgate/gateway/model"
+	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
 	"headgate/ops/lint"
 )
@@ -113,6 +119,81 @@ func TestMistakesBetweenFilesFail(t *testing.T) {
 	} {
 		if _, errs := lintArchive(t, "-- base/ingress.yaml --\n"+ingress+other); !strings.Contains(errs, want) {
 			t.Errorf("got %q, want %q", errs, want)
+		}
+	}
+}
+
+// tenantsArchive deploys one base for each tenant. The route's Service is in the base.
+func tenantsArchive(tenants int, route string) string {
+	archive := "-- base/kustomization.yaml --\nresources: [app.yaml]\n-- base/app.yaml --\n" + route +
+		"\n---\n{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}\n"
+	for i := range tenants {
+		archive += fmt.Sprintf("-- t%d/kustomization.yaml --\n{resources: [../base], namespace: t%[1]d}\n", i)
+	}
+	return archive
+}
+
+func TestAVariantBorrowsOnlyWhatItMentions(t *testing.T) {
+	const tenants = 5
+	route := strings.Replace(ingress, "whitelist-source-range: 10.0.0.0/8", "auth-url: http://login.sso.svc/check", 1)
+	repository := &gitops.Files{Namespace: "default", ReadUnlisted: true}
+	for _, f := range txtar.Parse([]byte(tenantsArchive(tenants, route) + `-- shared/all.yaml --
+{apiVersion: v1, kind: Service, metadata: {namespace: sso, name: login}, spec: {type: ExternalName, externalName: idp.vendor.svc}}
+---
+{apiVersion: v1, kind: Service, metadata: {namespace: vendor, name: idp}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {namespace: vendor, name: x7, labels: {kubernetes.io/service-name: idp}}}
+---
+{apiVersion: v1, kind: Service, metadata: {namespace: sso, name: unrelated}}
+---
+{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: edge}}
+`)).Files {
+		repository.Add(f.Name, f.Data)
+	}
+	repository.Read(framework.NewInput(nil))
+	variants := separateVariants(repository.Documents())
+	lendReferenced(variants, repository.Documents(), nil, config.Default())
+	if len(variants) != tenants {
+		t.Fatalf("got %d variants, want one for each tenant", len(variants))
+	}
+	want := []string{
+		"EndpointSlice vendor/x7", "Ingress t4/shop", "IngressClass edge", "Service sso/login", "Service t4/web", "Service vendor/idp",
+	}
+	if got := slices.Sorted(maps.Keys(variants[tenants-1].byID)); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+type countingProxy struct{ settingsTests int }
+
+func (*countingProxy) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
+	return admission.GuessRegexes(patterns), nil
+}
+
+func (p *countingProxy) TestSettings(context.Context, *model.Model) (map[string]string, error) {
+	p.settingsTests++
+	return map[string]string{}, nil
+}
+
+func TestNginxStartsOnceAndOnlyIfAValueNeedsIt(t *testing.T) {
+	const plainRoute = `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: shop},
+  spec: {parentRefs: [{name: public, namespace: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`
+	withBuffers := strings.Replace(ingress, "whitelist-source-range: 10.0.0.0/8", `proxy-buffers-number: "16"`, 1)
+	for route, want := range map[string]int{plainRoute: 0, ingress: 0, withBuffers: 1} {
+		var files []lint.File
+		for _, f := range txtar.Parse([]byte(tenantsArchive(4, route))).Files {
+			files = append(files, lint.File{Name: f.Name, Content: f.Data, Found: true})
+		}
+		starts, proxy := 0, &countingProxy{}
+		options := lint.Options{Config: config.Default(), GatewayClass: "headgate"}
+		options.WithProxy = func(_ context.Context, _ config.Config, use func(admission.Proxy)) error {
+			starts++
+			use(proxy)
+			return nil
+		}
+		result := Run(t.Context(), &gitops.Files{Namespace: "default"}, files, options, time.Unix(1e9, 0))
+		if starts != want || proxy.settingsTests != want || result.Objects != 4 || len(result.Notes) > 0 {
+			t.Errorf("%d starts and %d tests of settings, want %d; %+v for\n%s", starts, proxy.settingsTests, want, result, route)
 		}
 	}
 }

@@ -17,7 +17,9 @@ type variant struct {
 	origins   map[string]bool
 }
 
-func newVariant() *variant { return &variant{byID: map[string]gitops.Document{}, origins: map[string]bool{}} }
+func newVariant() *variant {
+	return &variant{byID: map[string]gitops.Document{}, origins: map[string]bool{}}
+}
 
 // separateVariants keeps units apart that define the same object, such as the overlays for staging and production. All other units
 // stay together, so that conflicts between applications are found. The result has at least one variant.
