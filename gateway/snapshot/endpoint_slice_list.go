@@ -43,6 +43,8 @@ func (endpointSliceList) Patch(s *Snapshot, changes map[Key]Object) {
 	s.EndpointSlices = s.EndpointSlices.Patch(typed)
 }
 
+func (endpointSliceList) Share(s, other *Snapshot) { s.EndpointSlices = other.EndpointSlices }
+
 func (l endpointSliceList) EachChange(old, next *Snapshot, change func(Key, Object, Object)) {
 	for before, after := range old.EndpointSlices.Changes(next.EndpointSlices) {
 		change(cmp.Or(after, before).Key, l.asObject(before), l.asObject(after))

@@ -129,7 +129,7 @@ func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 }
 
 // Go has no pointers to map entries, so `field` returns a pointer to a copy of the entry. Anything written to that copy would be lost, so
-// foreignList overrides Patch and stores the result in the map itself.
+// foreignList overrides Patch and Share, and stores the result in the map itself.
 type foreignList struct {
 	typedList[rawPolicy, ForeignPolicy, *ForeignPolicy]
 	kindName string
@@ -143,8 +143,13 @@ func (l foreignList) Patch(s *Snapshot, changes map[Key]Object) {
 	policies := s.ForeignPolicies[l.kindName]
 	l.field = func(*Snapshot) *[]*ForeignPolicy { return &policies }
 	l.typedList.Patch(s, changes)
+	l.store(s, policies)
+}
 
-	// Store the result in a copy of the map, because earlier snapshots share the old map.
+func (l foreignList) Share(s, other *Snapshot) { l.store(s, other.ForeignPolicies[l.kindName]) }
+
+// store copies the map, because earlier snapshots share the old one.
+func (l foreignList) store(s *Snapshot, policies []*ForeignPolicy) {
 	policiesByKind := map[string][]*ForeignPolicy{}
 	maps.Copy(policiesByKind, s.ForeignPolicies)
 	policiesByKind[l.kindName] = policies

@@ -25,6 +25,8 @@ type List interface {
 	// Patch replaces this kind's list in s by a copy with the changes applied, where a nil object deletes its key. s must not be
 	// published yet. Patch copies the pointers (240 KB for 30,000 objects), but does not sort the list again.
 	Patch(s *Snapshot, changes map[Key]Object)
+	// Share makes s use the same list of this kind as other. s must not be published yet.
+	Share(s, other *Snapshot)
 	EachChange(old, next *Snapshot, change func(key Key, old, next Object))
 }
 
@@ -104,6 +106,8 @@ func (l typedList[API, T, P]) Patch(s *Snapshot, changes map[Key]Object) {
 	}
 	*l.field(s) = slices.Clip(append(next, uncopied...))
 }
+
+func (l typedList[API, T, P]) Share(s, other *Snapshot) { *l.field(s) = *l.field(other) }
 
 func (l typedList[API, T, P]) EachChange(old, next *Snapshot, change func(Key, Object, Object)) {
 	EachChange(*l.field(old), *l.field(next), l.keyOf, func(key Key, before, after *T) {

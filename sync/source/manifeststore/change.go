@@ -3,7 +3,6 @@ package manifeststore
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -42,8 +41,8 @@ type Draft struct {
 	// Plugin is set if the manifest is a Lua plugin.
 	Plugin *snapshot.Plugin
 
-	record    record          // the version as it is written to disk
-	nextState manifestsByName // all manifests after the change
+	record    record    // the version as it is written to disk
+	nextState *contents // all manifests after the change
 }
 
 func (o *Overlay) Put(r Request, text []byte) (*Draft, error) {
@@ -59,7 +58,7 @@ func (o *Overlay) Put(r Request, text []byte) (*Draft, error) {
 }
 
 func (o *Overlay) Delete(r Request) (*Draft, error) {
-	if _, known := (*o.state.Load())[r.Name]; !known {
+	if _, known := o.state.Load().byName[r.Name]; !known {
 		return nil, notFound(r.Name)
 	}
 	return o.newDraft(r, record{Version: Version{Deleted: true}})
@@ -97,8 +96,8 @@ func latestUsableEarlierVersion(history []Version) int {
 // newDraft validates the next version of a manifest, and computes the state that would result. The caller sets only the content of next,
 // and newDraft fills in the rest.
 func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
-	currentState := *o.state.Load()
-	current := currentState[r.Name] // for a new manifest, the zero value, whose version number is 0
+	currentState := o.state.Load()
+	current := currentState.byName[r.Name] // for a new manifest, the zero value, whose version number is 0
 	if err := r.checkPreconditions(current); err != nil {
 		return nil, err
 	}
@@ -108,7 +107,7 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 			"plugins run in the process that holds all TLS keys, so only root may change one: run the command on the host, with sudo")
 	}
 	createsManifest := !current.exists() && !next.Deleted
-	if createsManifest && len(o.List()) >= maxManifests {
+	if createsManifest && currentState.byName.countExisting() >= maxManifests {
 		return nil, api.Errorf(http.StatusConflict, "this host has reached its limit of %d manifests: put more objects into each manifest",
 			maxManifests)
 	}
@@ -140,16 +139,15 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	// objects that the manifest already had.
 	existedBefore := func(object manifests.Object) bool { return !next.Created[object.ID()].IsZero() }
 	added := slices.DeleteFunc(slices.Clone(nextParsed.objects), existedBefore)
-	servedNow := currentState.addedTo(base)
+	servedNow := o.merger.merge(base, currentState.objects)
 	if err := checkNoConflicts(servedNow, added); err != nil {
 		return nil, err
 	}
 	d := &Draft{
 		Version: nextParsed.Version, Changed: true, Objects: nextParsed.objects, Plugin: nextParsed.plugin,
-		record: next, nextState: maps.Clone(currentState),
+		record: next, nextState: currentState.with(nextParsed),
 	}
-	d.nextState[r.Name] = nextParsed
-	d.Snapshot = d.nextState.addedTo(base)
+	d.Snapshot = o.merger.merge(base, d.nextState.objects)
 	return d, nil
 }
 
@@ -263,8 +261,8 @@ func (o *Overlay) Commit(d *Draft) error {
 	}
 	// Ignore errors while removing old versions; a later change tries again.
 	_ = o.disk.prune(d.Version.Name, keptVersions)
-	o.forgetOldestDeleted(d.nextState)
-	o.state.Store(&d.nextState)
+	o.forgetOldestDeleted(d.nextState.byName)
+	o.state.Store(d.nextState)
 	o.Notify()
 	return nil
 }
@@ -306,5 +304,7 @@ func (o *Overlay) WhatIf(text []byte) (*snapshot.Snapshot, error) {
 		existing := kind.Find(served, object.Metadata().Key)
 		*object.Metadata() = *existing.Metadata()
 	}
-	return patch(served, proposed.objects, proposed.faults), nil
+	objects := patch(served, nil, proposed.objects)
+	objects.Faults = slices.Concat(served.Faults, proposed.faults)
+	return objects, nil
 }

@@ -3,84 +3,13 @@ package manifeststore
 import (
 	"context"
 	"maps"
-	"slices"
 	"strings"
 	"sync"
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/layers"
-	"headgate/sync/source/manifests"
 )
-
-// Over returns base, the snapshot of the cluster or the manifest folders, with the objects of `headgate apply` added.
-func (s *Store) Over(base *snapshot.Snapshot) *snapshot.Snapshot { return s.state.Load().addedTo(base) }
-
-// If base has an object of the same name, the stored object wins because it is older, and a warning is added. It must be older, because
-// `headgate apply` rejects an object that already exists in base.
-func (stored manifestsByName) addedTo(base *snapshot.Snapshot) *snapshot.Snapshot {
-	var objects []manifests.Object
-	var plugins []*snapshot.Plugin
-	var faults []snapshot.Fault
-	for _, name := range slices.Sorted(maps.Keys(stored)) {
-		objects = append(objects, stored[name].objects...)
-		faults = append(faults, stored[name].faults...)
-		if p := stored[name].plugin; p != nil {
-			plugins = append(plugins, p)
-		}
-	}
-	for _, p := range plugins {
-		if other := base.Plugin(p.Name); other != nil {
-			faults = append(faults, snapshot.Fault{Origin: other.Origin, Warning: true,
-				Message: "the plugin is also installed by headgate apply, and that one is served: remove one of the two"})
-		}
-	}
-	for _, o := range objectsExistingIn(base, objects) {
-		faults = append(faults, snapshot.Fault{Origin: o.Metadata().Origin, Kind: o.Kind, Key: o.Metadata().Key, Warning: true,
-			Message: "the cluster or folder defines it too, and the applied one is served: remove one of the two"})
-	}
-	return patch(base, objects, faults).WithPlugins(plugins, nil)
-}
-
-func objectsExistingIn(s *snapshot.Snapshot, objects []manifests.Object) (both []manifests.Object) {
-	if len(objects) == 0 {
-		return nil
-	}
-	for _, k := range snapshot.Kinds() {
-		for _, o := range objects {
-			if o.Kind == k.Name && isRealObject(k.Find(s, o.Metadata().Key)) {
-				both = append(both, o)
-			}
-		}
-	}
-	return both
-}
-
-// isRealObject reports whether o is a real object, rather than nil or the placeholder for an unreadable ConfigMap.
-func isRealObject(o snapshot.Object) bool {
-	if configMap, ok := o.(*snapshot.ConfigMap); ok {
-		return configMap.Unreadable == ""
-	}
-	return o != nil
-}
-
-func patch(base *snapshot.Snapshot, objects []manifests.Object, faults []snapshot.Fault) *snapshot.Snapshot {
-	if len(objects)+len(faults) == 0 {
-		return base
-	}
-	next := *base
-	next.Faults = slices.Concat(base.Faults, faults)
-	for _, k := range snapshot.Kinds() {
-		changes := map[snapshot.Key]snapshot.Object{}
-		for _, o := range objects {
-			if o.Kind == k.Name {
-				changes[o.Metadata().Key] = o.Object
-			}
-		}
-		k.Patch(&next, changes)
-	}
-	return &next
-}
 
 // Overlay is the snapshot layer of the stored manifests, and the only way to change a Store.
 //

@@ -83,10 +83,20 @@ func (m parsedManifest) exists() bool { return m.Version.Version > 0 && !m.Delet
 // manifestsByName holds all manifests by name, including deleted ones. A change replaces the whole map.
 type manifestsByName map[string]parsedManifest
 
+func (all manifestsByName) countExisting() (n int) {
+	for _, m := range all {
+		if m.exists() {
+			n++
+		}
+	}
+	return n
+}
+
 // Store holds the manifests. It is safe for concurrent use.
 type Store struct {
-	disk  diskStore
-	state atomic.Pointer[manifestsByName]
+	disk   diskStore
+	state  atomic.Pointer[contents]
+	merger merger
 }
 
 // Open reads the manifests below stateDir and writes nothing. A damaged manifest does not make Open fail, but is reported as a
@@ -112,7 +122,7 @@ func Open(stateDir string) (*Store, error) {
 		}
 		all[name] = r.parse()
 	}
-	s.state.Store(&all)
+	s.state.Store(contentsOf(all))
 	return s, nil
 }
 
@@ -151,7 +161,7 @@ func (r record) parseText() parsedManifest {
 
 // List returns the current version of each manifest, sorted by name.
 func (s *Store) List() []Version {
-	all := *s.state.Load()
+	all := s.state.Load().byName
 	var list []Version
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if all[name].exists() {
@@ -164,7 +174,7 @@ func (s *Store) List() []Version {
 // Digests returns a hash of the text of each manifest, by name.
 func (s *Store) Digests() map[string]string {
 	digests := map[string]string{}
-	for name, m := range *s.state.Load() {
+	for name, m := range s.state.Load().byName {
 		if m.exists() {
 			digests[name] = string(m.digest[:])
 		}
@@ -174,7 +184,7 @@ func (s *Store) Digests() map[string]string {
 
 // History returns the stored versions of a manifest, newest first.
 func (s *Store) History(name string) ([]Version, error) {
-	if _, known := (*s.state.Load())[name]; !known {
+	if _, known := s.state.Load().byName[name]; !known {
 		return nil, notFound(name)
 	}
 	numbers, err := s.disk.versions(name)
@@ -197,7 +207,7 @@ func (s *Store) History(name string) ([]Version, error) {
 
 // Get returns a version of a manifest; 0 is the current one.
 func (s *Store) Get(name string, version int) (Manifest, error) {
-	current, known := (*s.state.Load())[name]
+	current, known := s.state.Load().byName[name]
 	wantsDeletedVersion := version == 0 && current.Deleted
 	if !known || wantsDeletedVersion {
 		return Manifest{}, notFound(name)
