@@ -56,6 +56,7 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 		Manifests:       sy.env.config.Manifests,
 
 		Objects:            loopStatus.Objects,
+		BuilderState:       sy.builderState.Load(),
 		Resolutions:        loopState.Resolutions,
 		HealthCheckResults: loopState.Verdicts,
 		Providers:          sy.inputs.issuers.Known(),

@@ -31,8 +31,7 @@ func (sy *syncer) dryRun(ctx context.Context, objects *snapshot.Snapshot) (diffr
 	}
 	// The argument objects already includes the layer of the applied manifests, so add only the layers above it, such as ACME certificates.
 	allObjects := sy.objects.PreviewAbove(sy.inputs.manifests, objects)
-	proxyClient := sy.plane.control
-	return servedState.Compare(ctx, allObjects, proxyClient)
+	return sy.previewer.Compare(ctx, servedState, allObjects, sy.plane.control)
 }
 
 func newStandaloneSource() source {

@@ -19,6 +19,7 @@ import (
 	"headgate/gateway/translate/gatewayapi"
 	"headgate/internal/wakeup"
 	"headgate/ops/changes"
+	"headgate/ops/diff"
 	"headgate/ops/symptoms"
 	"headgate/sync/assemble"
 	"headgate/sync/reconcile"
@@ -46,6 +47,9 @@ type syncer struct {
 	// Until the first pass, nginx serves the routes that were restored from disk. outline points to a function that summarizes those routes
 	// in the form of a build result. It is nil after the first pass.
 	outline atomic.Pointer[func() *compose.Result]
+	// builderState is what the loop's builder remembered after the last successful pass. previewer starts its builds from it.
+	builderState atomic.Pointer[compose.PersistentState]
+	previewer    diff.Previewer
 	// passSucceeded (capacity 1) is signalled after each successful pass.
 	passSucceeded chan struct{}
 }
@@ -132,6 +136,7 @@ func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *
 	sy.problems.Observe(pass.Result.Problems)
 	lastGood := builder.PersistentState()
 	sy.inputs.lastGood.Keep(lastGood)
+	sy.builderState.Store(&lastGood)
 	sy.outline.Store(nil)
 	sy.history.RecordPorts(time.Now(), pass.Result.Model.Streams)
 	sy.components.all.AfterSync(component.Sync{

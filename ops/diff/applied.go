@@ -67,6 +67,8 @@ type Applied struct {
 	// daemon's process.
 	Manifests []string           `json:"manifests,omitempty"`
 	Objects   *snapshot.Snapshot `json:"-"`
+	// BuilderState is what the daemon's builder remembers beyond Objects. It is set only inside the daemon, and after its first pass.
+	BuilderState *compose.PersistentState `json:"-"`
 
 	// Clusters and ClusterTestNetworks are copied from Objects, because manifest folders do not contain the endpoints of other clusters.
 	Clusters            []*snapshot.Cluster `json:"clusters,omitempty"`

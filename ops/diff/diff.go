@@ -58,7 +58,7 @@ func Compare(ctx context.Context, current Applied, folders []string, daemon Daem
 			return diffreport.Report{}, fmt.Errorf("%w; run this as root or as the daemon's user", err)
 		}
 	}
-	report, _, err := compareObjects(ctx, current, objects, daemon, now)
+	report, _, err := (&comparison{current: current, daemon: daemon}).run(ctx, objects, now)
 	if storeErr != nil {
 		report.Notes = append(report.Notes,
 			"the manifests of headgate apply cannot be read, and are left out: run this as root or as the daemon's user")
@@ -66,17 +66,12 @@ func Compare(ctx context.Context, current Applied, folders []string, daemon Daem
 	return report, err
 }
 
-func compareObjects(
-	ctx context.Context, current Applied, s *snapshot.Snapshot, daemon Daemon, now time.Time,
-) (diffreport.Report, *compose.Result, error) {
+func (c *comparison) run(ctx context.Context, s *snapshot.Snapshot, now time.Time) (diffreport.Report, *compose.Result, error) {
+	current := c.current
 	report := diffreport.Report{Revision: current.Revision, Pushes: []diffreport.Change{}, Reloads: []diffreport.Reload{}, Notes: []string{},
 		Problems: diffreport.Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
-	buildInput := new(*s) // a shallow copy, so that the caller's snapshot stays unchanged
-	// Reuse the daemon's DNS results, health check results and identity providers instead of fetching them again.
-	buildInput.Resolutions = current.Resolutions
-	buildInput.HealthCheckResults = current.HealthCheckResults
-	buildInput.Providers = current.Providers
-	c := comparison{current: current, daemon: daemon, report: &report}
+	c.report = &report
+	buildInput := c.withDaemonLookups(s)
 	if !current.Known {
 		c.addNote("the daemon has not applied anything yet: everything would be pushed")
 	}
@@ -93,6 +88,16 @@ func compareObjects(
 	c.reportProblems(result.Problems, result.CertificateOrders)
 	c.notePendingCertificates(buildInput, result.CertificateOrders)
 	return report, result, nil
+}
+
+// withDaemonLookups returns a copy of s with the daemon's DNS results, health check results and identity providers, so that a comparison
+// does not fetch them again.
+func (c *comparison) withDaemonLookups(s *snapshot.Snapshot) *snapshot.Snapshot {
+	s = new(*s)
+	s.Resolutions = c.current.Resolutions
+	s.HealthCheckResults = c.current.HealthCheckResults
+	s.Providers = c.current.Providers
+	return s
 }
 
 // The time at which each object was first seen comes from the daemon's state directory, because the older object wins a conflict.
@@ -114,6 +119,9 @@ type comparison struct {
 	daemon     Daemon
 	report     *diffreport.Report
 	fetchCount int
+	// served is set only inside the daemon, by a Previewer. workspace may then be that of its previous comparison.
+	served    *luastate.State
+	workspace *workspace
 }
 
 func (c *comparison) addNote(format string, args ...any) {
@@ -128,22 +136,16 @@ func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now 
 	// The daemon serves a new load balancer address only after it has written the address to the object's status. This build writes no status,
 	// so it would wait forever.
 	options.Addresses.WaitsForStatus = false
-	builder := compose.New(options)
-	c.restoreDaemonState(builder, objects, now)
-	result := builder.Build(objects, now)
-	// Only nginx can validate regular expressions.
-	if patterns := result.UnvalidatedRegexes; len(patterns) > 0 {
-		builder.StoreRegexVerdicts(c.validateRegexes(ctx, patterns))
-		result = builder.Build(objects, now)
+	if c.served == nil || !c.startFromServed(ctx, options, now) {
+		c.workspace = newWorkspace(options)
+		c.restoreDaemonState(c.workspace.builder, objects, now)
 	}
+	result := c.workspace.build(objects, now, func(patterns []string) map[string]string { return c.validateRegexes(ctx, patterns) })
 	c.noteUnfetchedInputs(objects, result)
 	return routing.WithProblems(result, configMapProblems)
 }
 
 func (c *comparison) restoreDaemonState(builder *compose.Builder, objects *snapshot.Snapshot, now time.Time) {
-	if c.current.PodReachability != nil {
-		builder.SetReachability(c.current.PodReachability, nil) // without the problems that the daemon has found with nodes
-	}
 	// The daemon keeps serving the last valid version of a broken object, so this build needs those versions too.
 	lastGood, err := lastgood.Read(c.current.LastGoodFile)
 	if errors.Is(err, fs.ErrPermission) { // other errors need no note: the daemon itself reports a damaged file
@@ -158,6 +160,13 @@ func (c *comparison) restoreDaemonState(builder *compose.Builder, objects *snaps
 		c.addValidRoutes(&lastGood.Kept, now)
 	}
 	builder.Restore(lastGood)
+	c.describeHost(builder)
+}
+
+func (c *comparison) describeHost(builder *compose.Builder) {
+	if c.current.PodReachability != nil {
+		builder.SetReachability(c.current.PodReachability, nil) // without the problems that the daemon has found with nodes
+	}
 	builder.RefusePorts(c.current.RefusedPorts)
 	builder.ReportTakenUDP(c.current.TakenUDP)
 }
@@ -168,6 +177,7 @@ func (c *comparison) validateRegexes(ctx context.Context, patterns []string) map
 	if err == nil {
 		return errorByPattern
 	}
+	c.workspace.isReusable = false // Its builder would remember the assumption.
 	c.addNote("%d regular expressions could not be validated, and are assumed to be valid: %v", len(patterns), err)
 	allValid := map[string]string{}
 	for _, pattern := range patterns {
@@ -199,7 +209,7 @@ func (c *comparison) desiredState(result *compose.Result) (plan.Desired, error) 
 	if err != nil {
 		return plan.Desired{}, err
 	}
-	state := luastate.NewEncoder().Encode(result.Model)
+	state := c.workspace.encoder.Encode(result.Model)
 	return plan.Desired{Config: conf, State: state, LuaBuild: c.current.Layout.LuaBuild, StateBytes: size}, nil
 }
 
@@ -248,7 +258,6 @@ func (c *comparison) reportReloads(updatePlan plan.Plan, desired plan.Desired) {
 // The rules of a large host are pushed as separate objects, called pages. reportPushes skips the pages, because it describes their rules
 // together with the host.
 func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired luastate.State, references luastate.References) {
-	bodies := bodiesByPointer(desired)
 	for _, pushed := range delta.SetPointers {
 		if luastate.IsPage(pushed.Name) {
 			continue
@@ -265,7 +274,7 @@ func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired
 		fetchFailed := exists && old == nil // The edit is then reported without details.
 		if !fetchFailed {
 			oldParts := old.parts(pushed.Name, references)
-			newParts := objectOf(bodies[pushed.Name]).parts(pushed.Name, references)
+			newParts := objectOf(desired.Find(pushed.Name).Body).parts(pushed.Name, references)
 			change.Details = diffParts(oldParts, newParts)
 		}
 		c.report.Pushes = append(c.report.Pushes, change)
@@ -312,14 +321,6 @@ func (c *comparison) fetchObject(ctx context.Context, pointer, hash string) *obj
 		return nil
 	}
 	return o
-}
-
-func bodiesByPointer(s luastate.State) map[string][]byte {
-	bodies := map[string][]byte{}
-	for _, o := range s.Objects() {
-		bodies[o.Key] = o.Body
-	}
-	return bodies
 }
 
 // foundOnlyByDaemon reports whether a problem comes from the daemon's probes or ACME orders, which a build does not repeat.

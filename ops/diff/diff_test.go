@@ -80,7 +80,13 @@ func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 	if err != nil {
 		t.Fatal(err)
 	}
-	result := compose.New(options).Build(s, now)
+	return serving(t, c, options, compose.New(options), s)
+}
+
+// serving returns a daemon whose builder has just built s.
+func serving(t *testing.T, c config.Config, options compose.Options, builder *compose.Builder, s *snapshot.Snapshot) *fakeDaemon {
+	t.Helper()
+	result := builder.Build(s, now)
 	layout := assemble.Layout(c, assemble.PathsOf(c), assemble.Machine{
 		LuaDir: "/lua", LuaBuild: "abc", Certificate: defaultcert.Files{Certificate: "/c", Key: "/k"},
 	})
@@ -93,7 +99,7 @@ func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 	applied := Applied{
 		Version: "v1", Revision: 7, Known: true, Config: conf, LuaBuild: "abc", Schema: luastate.Schema, StateBytes: 32 << 20,
 		Pointers: map[string]string{}, BodySizesByHash: map[string]int{}, Options: Options{Options: options}, Layout: layout,
-		StateDir: c.StateDir, LastGoodFile: filepath.Join(c.StateDir, "last-good.json"),
+		StateDir: c.StateDir, LastGoodFile: filepath.Join(c.StateDir, "last-good.json"), Objects: s, BuilderState: new(builder.PersistentState()),
 	}
 	for _, o := range state.Objects() {
 		applied.Pointers[o.Key] = o.Hash

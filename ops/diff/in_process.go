@@ -16,8 +16,8 @@ import (
 func (s DaemonState) Compare(
 	ctx context.Context, objects *snapshot.Snapshot, proxy *luapush.Client,
 ) (diffreport.Report, *compose.Result, error) {
-	daemon := inProcessDaemon{Client: proxy, state: s.State}
-	return compareObjects(ctx, s.Summary, objects, daemon, time.Now())
+	c := comparison{current: s.Summary, daemon: inProcessDaemon{Client: proxy, state: s.State}}
+	return c.run(ctx, objects, time.Now())
 }
 
 type inProcessDaemon struct {

@@ -29,8 +29,11 @@ func (c *comparison) references(ctx context.Context, desired plan.Desired, defau
 		Identities: slices.Concat(c.current.Identities, Identities(desired.Config.Identities)),
 		FastCGI:    slices.Concat(c.current.Config.FastCGI, desired.Config.FastCGI),
 	}
-	bodies := bodiesByPointer(desired.State)
+	bodies := map[string][]byte{} // of the lists that only the old state has
 	bodyOfIPList := func(pointer string) []byte {
+		if o := desired.State.Find(pointer); o != nil {
+			return o.Body
+		}
 		body, known := bodies[pointer]
 		if !known {
 			oldHash := c.current.Pointers[pointer]
