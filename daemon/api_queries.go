@@ -10,6 +10,7 @@ import (
 	"headgate/api"
 	"headgate/api/admin"
 	"headgate/api/vipclient"
+	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/group/gossip"
 	"headgate/ops/backends"
@@ -81,9 +82,8 @@ type peersPage struct {
 }
 
 func (srv *apiServer) listPeers(ctx context.Context, in api.Paging) (peersPage, error) {
-	list, err := backends.ListAll(ctx, srv.telemetry.endpointViews(), srv.syncer.upstreams())
-	page := api.Paginate(in, list.Upstreams, func(u backends.Upstream) string { return u.Upstream })
-	list.Upstreams = page.Items
+	page := api.Paginate(in, srv.syncer.upstreams(), func(u *model.Upstream) string { return string(u.ID) })
+	list, err := backends.ListAll(ctx, srv.telemetry.endpointViews(), page.Items)
 	return peersPage{List: list, Total: page.Total, Next: page.Next}, withStatus(http.StatusBadGateway, err)
 }
 

@@ -32,6 +32,7 @@ func (srv *apiServer) inventoryOperations() []api.Operation {
 
 type routesQuery struct {
 	api.Paging
+	Hostname string `query:"hostname" doc:"Only routes that can serve this hostname, including wildcards and rules for any host."`
 	Troubled bool   `query:"troubled" doc:"Only routes that have errors or warnings, or whose requests fail."`
 	Sort     string `query:"sort" doc:"rate, errors or p99, the highest first. By default, hosts are sorted by name."`
 }
@@ -46,7 +47,7 @@ func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[ro
 	table, _ := srv.reporter.routeTable()
 	table = table.WithFailures(srv.telemetry.traffic.Failures())
 	limit := in.End() + 1 // everything up to the end of this page, and one more route to find out whether there is a next page
-	matches, total, err := table.Search(routes.Query{Words: in.Q, Troubled: in.Troubled, Sort: in.Sort}, limit)
+	matches, total, err := table.Search(routes.Query{Words: in.Q, Hostname: in.Hostname, Troubled: in.Troubled, Sort: in.Sort}, limit)
 	if err != nil {
 		return api.Page[routes.Route]{}, api.Errorf(http.StatusBadRequest, "%v", err)
 	}

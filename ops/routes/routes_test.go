@@ -85,6 +85,7 @@ func TestSearch(t *testing.T) {
 		{Words: "shop/web/80 test"}:    "1: /",
 		{Words: "cors"}:                "1: /Cart",
 		{Words: "cors b.test"}:         "0: ",
+		{Hostname: "A.test."}:          "2: /Cart /",
 		{Troubled: true}:               "2: /Cart /x+",
 		{Sort: "rate"}:                 "3: / /x+",
 		{Sort: "errors"}:               "3: /x+ /Cart",

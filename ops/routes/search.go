@@ -17,6 +17,8 @@ type Query struct {
 	// Words are space-separated, case-insensitive search terms. Each must occur in the route's host and path, or in the name of its
 	// object, a backend, a filter or a policy.
 	Words string
+	// Hostname selects the routes that can serve this name: its own, those of a wildcard that covers it, and those for any host.
+	Hostname string
 	// Troubled selects only the routes that have problems or whose requests fail.
 	Troubled bool
 	// Sort is "rate", "errors" or "p99", and puts the highest value first. By default, hosts are sorted by name, and their paths are in
@@ -55,6 +57,9 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 	// Only the matches with a positive sort value, such as a request rate above 0, need sorting.
 	var ranked, unranked []Hit
 	for _, h := range t.Model.Hosts {
+		if q.Hostname != "" && !(Route{Host: h.Name, Listener: h.Listener}).MatchesHost(q.Hostname) {
+			continue
+		}
 		matchesQuery := func(r *model.Route) bool {
 			if !m.matches(h, r) {
 				return false

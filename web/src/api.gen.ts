@@ -473,6 +473,7 @@ export interface Operations {
       q?: string;
       limit?: number;
       offset?: number;
+      hostname?: string;
       troubled?: boolean;
       sort?: string;
     };

@@ -12,8 +12,9 @@ import (
 	"headgate/ops/clustersetup"
 )
 
-// Lister returns the possible values of an argument. It returns none after an error, which a shell could not show.
-type Lister func(*cobra.Command) []string
+// Lister returns the possible values of an argument, and may leave out those that do not begin with the typed text. It returns none after
+// an error, which a shell could not show.
+type Lister func(cmd *cobra.Command, typed string) []string
 
 // CompleteArgs completes each positional argument with the lister at the same position.
 func CompleteArgs(listers ...Lister) cobra.CompletionFunc {
@@ -21,7 +22,7 @@ func CompleteArgs(listers ...Lister) cobra.CompletionFunc {
 		if len(args) >= len(listers) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return withPrefix(listers[len(args)](cmd), typed), cobra.ShellCompDirectiveNoFileComp
+		return withPrefix(listers[len(args)](cmd, typed), typed), cobra.ShellCompDirectiveNoFileComp
 	}
 }
 

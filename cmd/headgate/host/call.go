@@ -1,8 +1,9 @@
 package host
 
 import (
-	"fmt"
 	"io"
+	"net/url"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -48,12 +49,18 @@ func printList[T any](cmd *cobra.Command, format cli.OutputFormat, path string, 
 }
 
 func fetchList[T any](cmd *cobra.Command, path string) (api.Page[T], error) {
+	return fetchMatches[T](cmd, path, url.Values{})
+}
+
+// fetchMatches fetches all pages of a list that the daemon filters by the query. After an error it returns none of the items.
+func fetchMatches[T any](cmd *cobra.Command, path string, query url.Values) (api.Page[T], error) {
 	all := api.Page[T]{Items: []T{}}
+	query.Set("limit", "1000")
 	for {
-		request := admin.Request{Path: fmt.Sprintf("%s?limit=1000&offset=%d", path, all.Next)}
-		page, err := callAPI[api.Page[T]](cmd, request)
+		query.Set("offset", strconv.Itoa(all.Next))
+		page, err := callAPI[api.Page[T]](cmd, admin.Request{Path: path + "?" + query.Encode()})
 		if err != nil {
-			return all, err
+			return api.Page[T]{}, err
 		}
 		all.Items = append(all.Items, page.Items...)
 		all.Total = page.Total

@@ -1,10 +1,10 @@
 package host
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/url"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -40,13 +40,11 @@ Exit codes:
 			if len(args) == 0 {
 				return printList(cmd, output, "/routes", text.Routes)
 			}
-			list, err := fetchList[routes.Route](cmd, "/routes")
+			// An empty value would turn the filter off. No host has the name ".", so it finds only the rules for any host.
+			list, err := fetchMatches[routes.Route](cmd, "/routes", url.Values{"hostname": {cmp.Or(hostnameOf(args[0]), ".")}})
 			if err != nil {
 				return err
 			}
-			hostname := hostnameOf(args[0])
-			list.Items = slices.DeleteFunc(list.Items, func(r routes.Route) bool { return !r.MatchesHost(hostname) })
-			list.Total = len(list.Items)
 			if list.Total == 0 {
 				return cli.Failed(fmt.Errorf("no route serves the hostname %q; 'headgate status' names the objects that are not served", args[0]))
 			}
