@@ -4,7 +4,7 @@
 .PHONY: bench-programs bench-report bench-cpu bench-failover-storm bench-tail-latency bench-scrape bench-memory bench-propagation
 .PHONY: bench-gateway bench-policies bench-webhook bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach
 .PHONY: bench-clusters bench-control-plane bench-l4 bench-soak bench-overload bench-transfers bench-websockets bench-regex
-.PHONY: bench-dashboard
+.PHONY: bench-dashboard bench-commands
 
 # The programs that bench/report/plan.go runs. One go command builds them all, and links only those that have changed.
 REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 restart overload websockets regex
@@ -70,6 +70,12 @@ bench-policies: ## measure changes among 1,000 policies with 100,000 API keys (r
 	@$(MAKE) build testcluster
 	$(GO_ENV) go build -o bin/bench-propagation ./bench/propagation
 	@bin/bench-propagation -policies packaging/crd.yaml
+
+bench-commands: ## measure how the CPU time of the commands and the API grows from 200 to 20,000 routes (root; QUICK=1: to 2,000)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build testcluster
+	$(GO_ENV) go build -o bin/bench-commands ./bench/commands
+	@bin/bench-commands
 
 bench-webhook: ## measure how long the admission webhook takes among 10,000 Ingresses (root; QUICK=1: short)
 	@scripts/install-deps.sh bench

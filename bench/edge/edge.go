@@ -106,13 +106,14 @@ func New(s *stage.Stage, c Config) (*Gateway, error) {
 // Configure replaces Config.ExtraYAML and rewrites headgate.yaml for the next Run.
 func (g *Gateway) Configure(extraYAML ...string) error {
 	g.config.ExtraYAML = extraYAML
-	if err := os.WriteFile(g.configPath(), g.configYAML(), 0o600); err != nil {
+	if err := os.WriteFile(g.ConfigPath(), g.configYAML(), 0o600); err != nil {
 		return fmt.Errorf("write the configuration: %w", err)
 	}
 	return nil
 }
 
-func (g *Gateway) configPath() string { return filepath.Join(g.dir, "headgate.yaml") }
+// ConfigPath returns the path of headgate.yaml.
+func (g *Gateway) ConfigPath() string { return filepath.Join(g.dir, "headgate.yaml") }
 
 // Run can be called again after the daemon has exited.
 func (g *Gateway) Run(ctx context.Context) (err error) {
@@ -120,7 +121,7 @@ func (g *Gateway) Run(ctx context.Context) (err error) {
 	// may already be canceled.
 	listDetachedPIDs := func() []int { return g.nginxPIDs(context.WithoutCancel(ctx)) }
 	g.daemon, err = g.stage.StartWithPriority(ctx, daemonPriority, g.config.Name, listDetachedPIDs, g.config.Binary,
-		"run", "--config", g.configPath())
+		"run", "--config", g.ConfigPath())
 	if err == nil {
 		go g.Scraper.Run(g.daemon.WhileRunning(ctx))
 	}
@@ -196,17 +197,18 @@ func (g *Gateway) configYAML() []byte {
 		fmt.Sprintf("metrics: {listen: %q, requests: %t, ingressNginx: %t}",
 			g.config.MetricsAddress, g.config.RequestMetrics != Off, g.config.IngressNginxMetrics),
 		fmt.Sprintf("stateDir: %q", filepath.Join(g.dir, "state")),
-		fmt.Sprintf("runtimeDir: %q", g.runtimeDir()),
+		fmt.Sprintf("runtimeDir: %q", g.RuntimeDir()),
 	}
 	return []byte(strings.Join(append(lines, g.config.ExtraYAML...), "\n") + "\n")
 }
 
-func (g *Gateway) runtimeDir() string { return filepath.Join(g.dir, "run") }
+// RuntimeDir returns the folder of the sockets.
+func (g *Gateway) RuntimeDir() string { return filepath.Join(g.dir, "run") }
 
 func (g *Gateway) Status(ctx context.Context) (admin.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	return admin.FetchStatus(ctx, g.runtimeDir())
+	return admin.FetchStatus(ctx, g.RuntimeDir())
 }
 
 // Endpoints returns the IP addresses that nginx currently has for an upstream such as "default/web/80".
@@ -232,7 +234,7 @@ func (g *Gateway) Endpoints(ctx context.Context, upstream string) ([]string, err
 func (g *Gateway) QueryProxy(ctx context.Context, path string, response any) error {
 	client := &http.Client{
 		Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(g.runtimeDir(), "proxy", "control.sock"))
+			return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(g.RuntimeDir(), "proxy", "control.sock"))
 		}},
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://proxy"+path, nil)
@@ -256,7 +258,7 @@ func (g *Gateway) QueryProxy(ctx context.Context, path string, response any) err
 func (g *Gateway) PID() int { return g.daemon.PID() }
 
 func (g *Gateway) NginxConf() (string, error) {
-	b, err := os.ReadFile(filepath.Join(g.runtimeDir(), "nginx.conf"))
+	b, err := os.ReadFile(filepath.Join(g.RuntimeDir(), "nginx.conf"))
 	if err != nil {
 		return "", fmt.Errorf("read the proxy's configuration: %w", err)
 	}
@@ -296,7 +298,7 @@ func (g *Gateway) masterPID(ctx context.Context) int {
 	if status, err := g.Status(ctx); err == nil && status.Proxy.MasterPID != 0 {
 		return status.Proxy.MasterPID
 	}
-	text, err := os.ReadFile(filepath.Join(g.runtimeDir(), "nginx.pid"))
+	text, err := os.ReadFile(filepath.Join(g.RuntimeDir(), "nginx.pid"))
 	if err != nil {
 		return 0
 	}

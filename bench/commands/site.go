@@ -1,0 +1,171 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/api"
+	"headgate/api/admin"
+	"headgate/bench/edge"
+	"headgate/bench/stage"
+)
+
+const (
+	httpAddress, httpsAddress = "127.0.0.1:8000", "127.0.0.1:8443"
+	loadTimeout               = 10 * time.Minute
+)
+
+// siteCommands run in this order against a daemon. <run> differs in each run, so that each run has something to do.
+func siteCommands() []string {
+	return []string{
+		"status" + findings, "routes", "routes app0.test", "backends", "backends team0/app0", "gateways", "services", "certificates", "reach",
+		"explain http://app0.test/p0" + findings, "top --once", "clusters" + findings, "__complete routes app1", "__complete backends team1",
+		"diff" + findings, "check" + findings, "doctor" + findings, "reload", "log-level", "token list", "dashboard",
+		"support-bundle --out bundle<run>.tar.gz", "backup --out backup<run>.tar.gz",
+		"apply extra --filename extra.yaml", "get", "get extra", "rollback extra", "delete extra --dry-run",
+		"compare --old http://" + httpAddress + " --new http://" + httpAddress + " --host app1.test --rate 10000" + findings,
+	}
+}
+
+func siteRequests() []admin.Request {
+	requests := []admin.Request{
+		{Method: http.MethodPost, Path: "/explain", Body: map[string]string{"url": "http://app0.test/p0"}},
+		{Method: http.MethodPost, Path: "/diff", Body: map[string]string{"manifests": extraManifest(0)}},
+		{Method: http.MethodPut, Path: "/manifests/other?dryRun=true", Body: api.YAML(service("name: other"))},
+	}
+	for path := range strings.FieldsSeq(`
+		/status /overview /problems /routes /routes?q=app1 /route?host=extra.test&path=/ /routes?troubled=true&sort=errors /gateways
+		/upstreams /peers /peers/team0/app0 /pods?upstream=team0/app0 /certificates /services /reach /changes /changes/1 /audit
+		/manifests /manifests/extra /manifests/extra/versions /reload /tokens /log-level /openapi.json`) {
+		requests = append(requests, admin.Request{Method: http.MethodGet, Path: path})
+	}
+	return requests
+}
+
+func extraManifest(run int) string {
+	const name = "name: extra, namespace: extra"
+	timeout := fmt.Sprintf(", annotations: {nginx.ingress.kubernetes.io/proxy-read-timeout: '%d'}", 100+run)
+	return ingress(name+timeout, "headgate", "extra.test", "/", "extra") + service(name)
+}
+
+// site is a running daemon.
+type site struct {
+	*edge.Gateway
+	binary string
+	dir    string // the working directory of the commands
+	runs   int
+}
+
+func measureSites(ctx context.Context, s *stage.Stage, opts options, r *results) error {
+	for i, shape := range servedShapes() {
+		wantsCommand := slices.ContainsFunc(siteCommands(), func(line string) bool { return r.wants(shape.name + "/" + nameOf(line)) })
+		wantsRequest := slices.ContainsFunc(siteRequests(), func(q admin.Request) bool { return r.wants(requestName(shape, q)) })
+		if !wantsCommand && !wantsRequest {
+			continue
+		}
+		for _, size := range opts.sizes() {
+			running, err := startSite(ctx, s, opts, fmt.Sprintf("s%d-%d", i, size), shape, size)
+			if err != nil {
+				return err
+			}
+			if err := running.measure(ctx, r, shape, size); err != nil {
+				return err
+			}
+			if err := running.Stop(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func requestName(s shape, request admin.Request) string {
+	return s.name + "/" + request.Method + " " + request.Path
+}
+
+func startSite(ctx context.Context, s *stage.Stage, opts options, name string, shape shape, size int) (*site, error) {
+	dir, err := s.Folder(name + "-work")
+	if err != nil {
+		return nil, err
+	}
+	manifests := filepath.Join(dir, "site")
+	if err := shape.write(manifests, size); err != nil {
+		return nil, err
+	}
+	g, err := edge.Start(ctx, s, edge.Config{
+		Name: name, Binary: opts.headgate, Manifests: manifests, HTTP: httpAddress, HTTPS: httpsAddress, Workers: 1, ReadyTimeout: loadTimeout,
+	}, func(status admin.Status) error {
+		if status.Counts.Routes != size {
+			return fmt.Errorf("%d of %d routes", status.Counts.Routes, size)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	running := &site{Gateway: g, binary: opts.headgate, dir: dir}
+	for range 2 { // A rollback needs two versions.
+		if _, err := running.run(ctx, "apply extra --filename extra.yaml"); err != nil {
+			return nil, err
+		}
+	}
+	return running, nil
+}
+
+func (s *site) measure(ctx context.Context, r *results, shape shape, size int) error {
+	for _, line := range siteCommands() {
+		run := func() (time.Duration, error) { return s.run(ctx, line) }
+		if err := r.sample(shape.name+"/"+nameOf(line), size, linearBudget, run); err != nil {
+			return err
+		}
+	}
+	for _, request := range siteRequests() {
+		request.Timeout = loadTimeout
+		send := func() (time.Duration, error) {
+			return s.daemonCPU(func() error { return admin.Call(ctx, s.RuntimeDir(), request, new(any)) })
+		}
+		if err := r.sample(requestName(shape, request), size, linearBudget, send); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// run returns the CPU time of a command and of the daemon meanwhile.
+func (s *site) run(ctx context.Context, line string) (time.Duration, error) {
+	s.runs++
+	if err := os.WriteFile(filepath.Join(s.dir, "extra.yaml"), []byte(extraManifest(s.runs)), 0o600); err != nil {
+		return 0, fmt.Errorf("write a manifest: %w", err)
+	}
+	// The flag follows the first word, because completion takes the last word for the text that the user has typed.
+	words := strings.Fields(strings.ReplaceAll(line, "<run>", fmt.Sprint(s.runs)))
+	afterCommand := 1
+	if words[0] == "__complete" || words[0] == "token" {
+		afterCommand = 2
+	}
+	line = strings.Join(slices.Insert(words, afterCommand, "--config", s.ConfigPath()), " ")
+	var own time.Duration
+	inDaemon, err := s.daemonCPU(func() (err error) {
+		own, err = runCommand(ctx, s.binary, s.dir, line)
+		return err
+	})
+	return own + inDaemon, err
+}
+
+func (s *site) daemonCPU(operation func() error) (time.Duration, error) {
+	before, err := stage.ProcessCPU(s.PID())
+	if err != nil {
+		return 0, err
+	}
+	if err := operation(); err != nil {
+		return 0, err
+	}
+	after, err := stage.ProcessCPU(s.PID())
+	return after - before, err
+}
