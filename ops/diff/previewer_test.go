@@ -86,15 +86,15 @@ func TestAPreviewerKeepsItsBuilderUntilAPause(t *testing.T) {
 		}
 		first := l.previewer.idle
 		l.serve(edited)
-		time.Sleep(workspaceLifetime - time.Second)
+		time.Sleep(workspaceLifetime - time.Second) // on the fake clock
 		l.preview(&l.previewer, l.read(shopManifests))
-		time.Sleep(workspaceLifetime - time.Second)
+		time.Sleep(workspaceLifetime - time.Second) // on the fake clock
 		kept := l.previewer.take()
 		if kept == nil || kept != first {
 			t.Fatal("the second preview has built everything again")
 		}
 		l.previewer.keep(kept)
-		time.Sleep(workspaceLifetime + time.Second)
+		time.Sleep(workspaceLifetime + time.Second) // on the fake clock
 		if l.previewer.take() != nil {
 			t.Error("the builder is still in memory after a pause")
 		}
