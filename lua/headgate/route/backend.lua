@@ -116,6 +116,9 @@ function _M.new(context, deps)
 
     --- The maps of these variables give empty results unless the client asks for an upgrade. Setting them saves nginx that work.
     local function skip_upgrade_maps()
+        if context.explain then
+            return -- `explain --manifests` runs a proxy without listeners, in which nothing uses the variables, so they cannot be set.
+        end
         set("headgate_upgrade", "")
         set("headgate_connection", "")
         set("headgate_pod_upgrade", "")
