@@ -163,7 +163,7 @@ func (p *pair) testOwnerReboot(t *testing.T) {
 // testOwnerPowerLoss powers the first host off. An open connection to the LoadBalancer Service must survive the failover.
 //
 // The first host then boots without its daemon, so its state may be outdated. It must therefore leave the VIP on the second host. Only when
-// the second host is drained must the first host take the VIP, and serve its last known state.
+// the second host is drained by force must the first host take the VIP, and serve its last known state.
 func (p *pair) testOwnerPowerLoss(t *testing.T) {
 	p.hosts[0].mustRun(t, "systemctl mask --no-reload headgate") // keeps the daemon from starting at the next boot
 	heldResponses := p.holdReplicatedConnection(t)
@@ -187,7 +187,7 @@ func (p *pair) testOwnerPowerLoss(t *testing.T) {
 			t.Error("the host has taken the VIP back without its daemon")
 		}
 		eventually(t, bootTimeout, "the VIP at "+p.hosts[0].name+" after a drain of its partner", func() bool {
-			_, _ = p.hosts[1].run(t.Context(), "headgate", "drain", "--wait", "0s") // refused until the first host's proxy has started
+			_, _ = p.hosts[1].run(t.Context(), "headgate", "drain", "--force", "--wait", "0s") // refused until the first host's proxy has started
 			return p.hosts[0].hasVIP(t) && !p.hosts[1].hasVIP(t)
 		})
 	})
