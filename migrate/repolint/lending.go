@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/config"
 	"headgate/gateway/snapshot"
 	"headgate/internal/lazyregexp"
 	"headgate/migrate/gitops"
@@ -38,7 +37,7 @@ type lender struct {
 }
 
 // lendReferenced gives the first variant all documents, so that whatever concerns them together is reported once.
-func lendReferenced(variants []*variant, documents []gitops.Document, named []lint.File, settings config.Config) {
+func lendReferenced(variants []*variant, documents []gitops.Document, named []lint.File, options lint.Options) {
 	l := lender{documents: documents, byName: map[string]map[string][]int{}, byAddress: map[string][]int{}}
 	var all []int
 	isLent := map[string]bool{} // Only the first document with an ID is ever lent.
@@ -49,7 +48,8 @@ func lendReferenced(variants []*variant, documents []gitops.Document, named []li
 			l.index(i, d)
 		}
 	}
-	common := fmt.Appendf(nil, "%+v", settings)
+	// The named files may rely on the default namespace without mentioning it.
+	common := fmt.Appendf(nil, "%s %+v", options.Namespace, options.Config)
 	for _, f := range named {
 		common = append(append(common, ' '), f.Content...)
 	}

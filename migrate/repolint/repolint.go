@@ -54,7 +54,7 @@ func Run(ctx context.Context, repository *gitops.Files, files []lint.File, optio
 	l.restore = repository.Read(input)
 	documents := slices.DeleteFunc(repository.Documents(), l.isSkipped)
 	variants := separateVariants(documents)
-	lendReferenced(variants, documents, named, options.Config)
+	lendReferenced(variants, documents, named, options)
 	reports := lint.RunEach(ctx, len(variants), func(i int) []lint.File {
 		// The order of the arguments decides which object is the older one.
 		return slices.Concat(named[:firstFound], l.parse(variants[i].documents), named[firstFound:])

@@ -152,7 +152,7 @@ func TestAVariantBorrowsOnlyWhatItMentions(t *testing.T) {
 	}
 	repository.Read(framework.NewInput(nil))
 	variants := separateVariants(repository.Documents())
-	lendReferenced(variants, repository.Documents(), nil, config.Default())
+	lendReferenced(variants, repository.Documents(), nil, lint.Options{Config: config.Default()})
 	if len(variants) != tenants {
 		t.Fatalf("got %d variants, want one for each tenant", len(variants))
 	}
@@ -195,5 +195,20 @@ func TestNginxStartsOnceAndOnlyIfAValueNeedsIt(t *testing.T) {
 		if starts != want || proxy.settingsTests != want || result.Objects != 4 || len(result.Notes) > 0 {
 			t.Errorf("%d starts and %d tests of settings, want %d; %+v for\n%s", starts, proxy.settingsTests, want, result, route)
 		}
+	}
+}
+
+func TestANamedFileBorrowsFromTheNamespaceOfTheCommandLine(t *testing.T) {
+	const service = "-- shared.yaml --\n{apiVersion: v1, kind: Service, metadata: {namespace: team, name: api}, spec: {ports: [{port: 80}]}}"
+	const route = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: named}, spec: {rules: [{host: named.test,
+  http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: api, port: {number: 80}}}}]}}]}}`
+	files := []lint.File{{Name: "named.yaml", Content: []byte(route)}}
+	for _, f := range txtar.Parse([]byte(tenantsArchive(2, ingress) + service)).Files {
+		files = append(files, lint.File{Name: f.Name, Content: f.Data, Found: true})
+	}
+	options := lint.Options{Config: config.Default(), GatewayClass: "headgate", Namespace: "team"}
+	result := Run(t.Context(), &gitops.Files{Namespace: "team"}, files, options, time.Unix(1e9, 0))
+	if result.Objects != 3 || len(result.Findings) > 0 {
+		t.Errorf("got %+v, want 3 objects and no findings", result)
 	}
 }
