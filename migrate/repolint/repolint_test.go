@@ -2,6 +2,7 @@ package repolint
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -210,5 +211,51 @@ func TestANamedFileBorrowsFromTheNamespaceOfTheCommandLine(t *testing.T) {
 	result := Run(t.Context(), &gitops.Files{Namespace: "team"}, files, options, time.Unix(1e9, 0))
 	if result.Objects != 3 || len(result.Findings) > 0 {
 		t.Errorf("got %+v, want 3 objects and no findings", result)
+	}
+}
+
+// expiringProxy rejects every pattern, and stops after it has answered two times.
+type expiringProxy struct {
+	countingProxy
+	answers int
+}
+
+func (p *expiringProxy) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
+	if p.answers++; p.answers > 2 {
+		return nil, context.DeadlineExceeded
+	}
+	errorByPattern := map[string]string{}
+	for _, pattern := range patterns {
+		errorByPattern[pattern] = "numbers out of order"
+	}
+	return errorByPattern, nil
+}
+
+func TestAFailureOfNginxDoesNotSpreadToOtherVariants(t *testing.T) {
+	const overlay = `{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {ssl-ciphers: %s}}
+---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: shop, annotations: {nginx.ingress.kubernetes.io/use-regex: "true"}},
+  spec: {rules: [{host: shop.test, http: {paths: [{path: "/%d{2,1}", pathType: ImplementationSpecific,
+    backend: {service: {name: web, port: {number: 80}}}}]}}]}}`
+	var files []lint.File
+	for i, ciphers := range []string{"UNKNOWN", "UNKNOWN", "HIGH", "HIGH", "HIGH"} {
+		files = append(files,
+			lint.File{Name: fmt.Sprintf("t%d/kustomization.yaml", i), Content: []byte("resources: [app.yaml]"), Found: true},
+			lint.File{Name: fmt.Sprintf("t%d/app.yaml", i), Content: fmt.Appendf(nil, overlay, ciphers, i), Found: true})
+	}
+	options := lint.Options{Config: config.Default(), GatewayClass: "headgate"}
+	options.Config.Compat.IngressNginx.ConfigMap = "default/settings"
+	starts := 0
+	options.WithProxy = func(_ context.Context, c config.Config, use func(admission.Proxy)) error {
+		starts++
+		if strings.Contains(fmt.Sprint(c), "UNKNOWN") {
+			return errors.New("no cipher match")
+		}
+		use(&expiringProxy{})
+		return nil
+	}
+	result := Run(t.Context(), &gitops.Files{Namespace: "default"}, files, options, time.Unix(1e9, 0))
+	if result.Errors != 3 || starts != 3 || !slices.Contains(result.Notes, "no proxy was started: no cipher match") {
+		t.Errorf("got %d starts and %+v, want 3 starts, 3 errors and a note about the ciphers", starts, result)
 	}
 }
