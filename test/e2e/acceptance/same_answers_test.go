@@ -75,14 +75,15 @@ func testCertificatesForUnlistedHosts(t *testing.T, g *gateway) {
 	}
 }
 
-// A host without spec.tls gets HSTS if the default certificate is valid for it, as it is for app.example.test.
+// A host without spec.tls gets HSTS if the default certificate is valid for it, as it is for app.example.test. Other hosts pass on
+// the header of their pod.
 func TestHSTSWithTheDefaultCertificate(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "defaultCertificate: default/fallback\nhsts: {enabled: true}\n")
 	g.apply(join(g.service("echo"), tlsSecret(t, "fallback", "fallback", "*.example.test"),
 		ingress("app", "app.example.test", "/", "Prefix", "echo", annotations("force-ssl-redirect", "true")),
 		ingress("other", "other.test", "/", "Prefix", "echo")))
-	for host, want := range map[string]string{"app.example.test": "max-age=31536000; includeSubDomains", "other.test": ""} {
+	for host, want := range map[string]string{"app.example.test": "max-age=31536000; includeSubDomains", "other.test": "max-age=1"} {
 		if got := g.expectResponse("https://"+host+"/", "200 echo").Header.Get("Strict-Transport-Security"); got != want {
 			t.Errorf("%s: Strict-Transport-Security is %q, want %q", host, got, want)
 		}

@@ -134,7 +134,7 @@ func TestAccessLogIsReopenedAfterRotation(t *testing.T) {
 }
 
 // This test adds a second log in nginx's built-in "combined" format, and checks that each of headgate's lines starts with the same
-// text. The intended differences are that headgate omits query strings and request lines that are not HTTP.
+// text. The intended differences are that headgate omits query strings, unverified users, and request lines that are not HTTP.
 func TestCombinedAccessLog(t *testing.T) {
 	t.Parallel()
 	p, _ := startProxyWithAccessLog(t, nginxconf.AccessLogCombined)
@@ -170,6 +170,7 @@ func TestCombinedAccessLog(t *testing.T) {
 	// Apply the intended differences to each built-in line before comparing it.
 	for _, builtinLine := range strings.Split(strings.TrimSpace(string(b)), "\n") {
 		builtinLine = strings.ReplaceAll(builtinLine, "?token=s3cret", "")
+		builtinLine = strings.Replace(builtinLine, " - a [", " - - [", 1)
 		builtinLine = strings.ReplaceAll(builtinLine, `"password=s3cret"`, `"-"`)
 		builtinLine = strings.ReplaceAll(builtinLine, `"" "-"`, `"-" "-"`) // headgate logs an empty Referer like a missing one
 		if !slices.ContainsFunc(lines, func(line string) bool { return strings.HasPrefix(line, builtinLine+" ") }) {
