@@ -34,7 +34,12 @@ type lender struct {
 	byName map[string]map[string][]int
 	// byAddress has the LoadBalancer Services, which can conflict over an address without naming each other.
 	byAddress map[string][]int
+	// balancers has the same Services, which also compete for the free addresses of the pools.
+	balancers []int
 }
+
+// maxLentBalancers keeps the time linear. With more LoadBalancer Services, only the first variant shows whether the pools run out.
+const maxLentBalancers = 100
 
 // lendReferenced gives the first variant all documents, so that whatever concerns them together is reported once.
 func lendReferenced(variants []*variant, documents []gitops.Document, named []lint.File, options lint.Options) {
@@ -106,6 +111,7 @@ func (l *lender) index(at int, d gitops.Document) {
 		l.byName[namespace][name] = append(l.byName[namespace][name], at)
 	}
 	if object.Spec.Type == string(snapshot.ServiceLoadBalancer) {
+		l.balancers = append(l.balancers, at)
 		for _, address := range addressesIn(d.JSON) {
 			l.byAddress[address] = append(l.byAddress[address], at)
 		}
@@ -125,6 +131,9 @@ func (l *lender) find(v *variant, words map[string]bool) []int {
 			}
 		}
 	}
+	if len(l.balancers) <= maxLentBalancers && slices.ContainsFunc(v.documents, mayTakeAnAddress) {
+		take(l.balancers)
+	}
 	for take(l.always); len(unread) > 0; {
 		reading := unread
 		unread = nil
@@ -140,6 +149,10 @@ func (l *lender) find(v *variant, words map[string]bool) []int {
 		}
 	}
 	return slices.Sorted(maps.Keys(found))
+}
+
+func mayTakeAnAddress(d gitops.Document) bool {
+	return d.Kind == "Gateway" || d.Kind == "Service" && bytes.Contains(d.JSON, []byte(snapshot.ServiceLoadBalancer))
 }
 
 // forCommonKeys iterates over the smaller of the two maps.
