@@ -72,7 +72,7 @@ func TestACMESolverIsServedOnHostOfHTTPRoute(t *testing.T) {
 				t.Error(out)
 			}
 
-			shop.applyVerbatim("solver", nil) // deletes the solver in the route's namespace
+			shop.Remove(shop.namespace + "-solver.yaml")
 			edge.awaitResults(challengeURL+"route -> 401", challengeURL+"gateway -> gateway", host+"/open -> web")
 		})
 	}
