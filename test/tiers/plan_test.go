@@ -120,7 +120,8 @@ func hasSubtestName(t *testing.T, pkg, name string) bool {
 }
 
 func TestEveryListedMakeTargetExists(t *testing.T) {
-	targets := submatches(t, "Makefile", `(?m)^([a-z-]+):`)
+	const rule = `(?m)^([a-z0-9/.-]+):`
+	targets := append(submatches(t, "Makefile", rule), submatches(t, "bench/benchmarks.mk", rule)...)
 	for _, j := range jobsOf(plan(nil), append(slices.Clone(gateTiers), "check", "test-full")...) {
 		for target := range strings.FieldsSeq(j.makeArguments) {
 			if !slices.Contains(targets, target) {
