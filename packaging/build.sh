@@ -55,6 +55,7 @@ licenses() {
 
 build_binary linux "$(go env GOHOSTARCH)" "$out/host"
 pages
+packaging/manual.sh "$out/doc"
 "$out/host" dev schemas --out "$out/schemas"
 changelog | gzip -9n >"$out/changelog.gz"
 licenses | gzip -9n >"$out/third-party-licenses.gz"

@@ -69,15 +69,18 @@ contents:
   - {src: packaging/rbac.yaml, dst: /usr/share/doc/headgate/rbac.yaml, file_info: *file}
   - {src: packaging/crd.yaml, dst: /usr/share/doc/headgate/crd.yaml, file_info: *file}
   - {src: "examples/quickstart/*.yaml", dst: /usr/share/doc/headgate/examples/, file_info: *file}
-  - {src: "docs/*.md", dst: /usr/share/doc/headgate/, file_info: *file}
-  - {src: "docs/images/*", dst: /usr/share/doc/headgate/images/, file_info: *file}
-  - {src: "docs/start/*.md", dst: /usr/share/doc/headgate/start/, file_info: *file}
-  - {src: "docs/applications/*.md", dst: /usr/share/doc/headgate/applications/, file_info: *file}
-  - {src: "docs/migration/*.md", dst: /usr/share/doc/headgate/migration/, file_info: *file}
-  - {src: "docs/operations/*", dst: /usr/share/doc/headgate/operations/, file_info: *file}
-  - {src: "docs/reference/*.*", dst: /usr/share/doc/headgate/reference/, file_info: *file}
-  - {src: "docs/development/*.md", dst: /usr/share/doc/headgate/development/, file_info: *file}
-  - {src: "docs/design/*.md", dst: /usr/share/doc/headgate/design/, file_info: *file}
+  - {src: "build/package/doc/*.md", dst: /usr/share/doc/headgate/, file_info: *file}
+  - {src: "build/package/doc/images/*", dst: /usr/share/doc/headgate/images/, file_info: *file}
+  - {src: "build/package/doc/start/*.md", dst: /usr/share/doc/headgate/start/, file_info: *file}
+  - {src: "build/package/doc/applications/*.md", dst: /usr/share/doc/headgate/applications/, file_info: *file}
+  - {src: "build/package/doc/migration/*.md", dst: /usr/share/doc/headgate/migration/, file_info: *file}
+  - {src: "build/package/doc/operations/*", dst: /usr/share/doc/headgate/operations/, file_info: *file}
+  - {src: "build/package/doc/reference/*.*", dst: /usr/share/doc/headgate/reference/, file_info: *file}
+  - {src: "build/package/doc/development/*.md", dst: /usr/share/doc/headgate/development/, file_info: *file}
+  - {src: "build/package/doc/design/*.md", dst: /usr/share/doc/headgate/design/, file_info: *file}
+  - {src: "build/package/doc/conformance/*", dst: /usr/share/doc/headgate/conformance/, file_info: *file}
+  - {src: "build/package/doc/project/*.md", dst: /usr/share/doc/headgate/project/, file_info: *file}
+  - {src: "build/package/doc/project/ansible/*.md", dst: /usr/share/doc/headgate/project/ansible/, file_info: *file}
   - {src: packaging/copyright, dst: /usr/share/doc/headgate/copyright, file_info: *file}
   - {src: build/package/third-party-licenses.gz, dst: /usr/share/doc/headgate/third-party-licenses.gz, file_info: *file}
   - {src: build/package/changelog.gz, dst: /usr/share/doc/headgate/changelog.gz, file_info: *file}
