@@ -290,7 +290,7 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 	// headgate has tried a route without success. The node is on no connected network, so that route used the VXLAN tunnel.
 	return fmt.Sprintf(
 		"no replies came through flannel's VXLAN, which needs UDP port %d open, rp_filter other than 1, and no stateful firewall on the way; "+
-			"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos", p.input.Options.VXLANPort)
+			"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos and RKE2's flannel", p.input.Options.VXLANPort)
 }
 
 // adviseManualRoutes never suggests a route that headgate would refuse to add itself.

@@ -56,7 +56,8 @@ refuse an unknown variable HEADGATE_…, too.
 Sizes are written as 512KiB, 32MiB, 2GiB; durations as 20ms, 60s, 5m, 1h.
 
 The last column says how to apply a change: a reload (headgate reload, or systemctl reload headgate), a restart of the daemon
-(systemctl restart headgate), or a restart of the VIP process (systemctl restart headgate-vip). None of them cuts a running request.
+(systemctl restart headgate), or a restart of the VIP process (systemctl restart headgate-vip). None of them cuts a running request,
+but a change that reloads nginx closes idle HTTP/1 connections, and a client that sends a request just then must retry it.
 Run headgate reload --dry-run to see which one a changed file needs. Both processes read stateDir, runtimeDir and log.
 `, "`"+config.DefaultFile+"`")
 	const topLevel = "Top-level keys"

@@ -33,18 +33,20 @@ func (r VersionRange) Check(installed string) VersionWarning {
 	case minor.LessThan(utilversion.MustParseMajorMinor(r.Oldest)):
 		return r.tooOld(installed)
 	case minor.GreaterThan(utilversion.MustParseMajorMinor(r.Newest)):
-		return VersionWarning{r.unsupported(installed), "upgrade headgate"}
+		return VersionWarning{
+			fmt.Sprintf("%s %s is not tested with this release, which supports %s to %s", r.Project, installed, r.Oldest, r.Newest),
+			"it will probably work, so try it on a test cluster first",
+		}
 	}
 	return VersionWarning{}
 }
 
 func (r VersionRange) tooOld(installed string) VersionWarning {
-	return VersionWarning{r.unsupported(installed), fmt.Sprintf("upgrade %s to %s or newer", r.Project, r.Oldest)}
-}
-
-func (r VersionRange) unsupported(installed string) string {
-	return fmt.Sprintf("%s %s is not supported, and may work only in part: this release supports %s to %s",
-		r.Project, installed, r.Oldest, r.Newest)
+	return VersionWarning{
+		fmt.Sprintf("%s %s is not supported, and may work only in part: this release supports %s to %s",
+			r.Project, installed, r.Oldest, r.Newest),
+		fmt.Sprintf("upgrade %s to %s or newer", r.Project, r.Oldest),
+	}
 }
 
 // CheckGatewayAPI checks the installed Gateway API release, which it reads from an annotation of the GatewayClass CRD. Without

@@ -25,5 +25,5 @@ func TestBootstrapWithAnUnsupportedGatewayAPI(t *testing.T) {
 	cluster.Apply(t, newer+"  - {name: v1, served: true, storage: false, "+
 		"schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}")
 	cluster.AwaitResource(t, kind.Group+"/v1", kind.Resource)
-	runBootstrap(t, cluster.KubeconfigPath, noFlags, wantExitCode, "WARNING Gateway API v1.99.0 is not supported", "upgrade headgate")
+	runBootstrap(t, cluster.KubeconfigPath, noFlags, wantExitCode, "WARNING Gateway API v1.99.0 is not tested", "on a test cluster")
 }
