@@ -49,6 +49,18 @@ func (h Host) Load(file string, overrides []Override, sourceRequirement SourceRe
 	if err != nil {
 		return Config{}, err
 	}
+	return h.parse(l, text, sourceRequirement)
+}
+
+// LoadText is like Load, but takes the content of the file. It uses the file's name only in messages.
+func (h Host) LoadText(file string, text []byte, overrides []Override, sourceRequirement SourceRequirement) (Config, error) {
+	return h.parse(&loader{file: file, overrides: overrides, lines: map[string]int{}}, text, sourceRequirement)
+}
+
+// ReadText returns the content of a configuration file for LoadText.
+func ReadText(file string) ([]byte, error) { return (&loader{file: file}).read() }
+
+func (h Host) parse(l *loader, text []byte, sourceRequirement SourceRequirement) (Config, error) {
 	errs := l.checkFile(text)
 	if l.isUnreadable(errs) {
 		return Config{}, joinFieldErrors(errs) // viper cannot read the file, so all its keys would seem to be missing

@@ -96,6 +96,9 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 		"POST " + admin.ProgrammedPath: srv.inputs.source.programmed,
 		"POST " + admin.GradePath:      http.HandlerFunc(srv.reporter.serveGrade),
 	}
+	if srv.reloader.loadDraft != nil { // A temporary gateway has no configuration file.
+		routes["POST "+admin.DraftPath] = http.HandlerFunc(srv.reloader.serveDraft)
+	}
 	maps.Copy(routes, srv.components.all.Routes())
 	return routes
 }

@@ -22,6 +22,10 @@ type drainInput struct {
 	Force bool `query:"force" doc:"Hand the VIPs over even if all other hosts have a worse grade than this one."`
 }
 
+type reloadInput struct {
+	Force bool `query:"force" doc:"Apply the file even if it names a missing EdgePolicy, and so closes routes."`
+}
+
 type moveInput struct {
 	vipInput
 	Body struct {
@@ -68,8 +72,8 @@ func (srv *apiServer) changeOperations() []api.Operation {
 				return r.Normalized(), withStatus(http.StatusConflict, err)
 			}).WithRole(api.Admin), // Only for administrators, because errors quote the configuration file.
 		api.Write("reload", "POST /reload", "Read the configuration file again.",
-			func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
-				r, err := srv.reloader.Reload(ctx)
+			func(ctx context.Context, in reloadInput) (admin.Reconfiguration, error) {
+				r, err := srv.reloader.Reload(ctx, in)
 				return r.Normalized(), withStatus(http.StatusConflict, err)
 			}),
 		api.Read("getLogLevel", "GET /log-level", "The log level.", func(ctx context.Context, in processInput) (loglevel.Answer, error) {

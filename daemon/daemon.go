@@ -85,7 +85,7 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 
 	d.reloader = &reloader{
 		env: env, inputs: d.inputs, plane: d.plane, translator: d.translator, components: d.components, syncer: d.syncer,
-		tokens: site.Keyring, level: o.Level, load: o.Load, file: o.File,
+		tokens: site.Keyring, level: o.Level, load: o.Load, loadDraft: o.LoadDraft, file: o.File,
 	}
 	d.reporter = &reporter{
 		env: env, inputs: d.inputs, plane: d.plane, telemetry: d.telemetry, components: d.components, syncer: d.syncer,

@@ -75,14 +75,14 @@ func (f storedCopyFetcher) Want(keys []snapshot.Key) bool {
 	return loaded || f.coordinator.Stored() != nil
 }
 
-func (rl *reloader) checkClusters(next config.Config) error {
+func (rl *reloader) checkClusters(file string, next config.Config) error {
 	if coordinator := rl.components.home; coordinator != nil && home.HandlesReload(rl.env.active.Load().config, next) {
-		if err := coordinator.CheckReload(rl.file, next); err != nil {
+		if err := coordinator.CheckReload(file, next); err != nil {
 			return err
 		}
 	}
 	if manager := rl.components.clusters; manager != nil {
-		return manager.CheckReload(rl.file, next)
+		return manager.CheckReload(file, next)
 	}
 	return nil
 }

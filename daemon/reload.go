@@ -35,6 +35,8 @@ type reloader struct {
 	// load reads the configuration again from file. file is "" if the daemon was started without one.
 	load func() (config.Config, error)
 	file string
+	// loadDraft is like load, for the text of another file.
+	loadDraft func(file string, text []byte) (config.Config, error)
 
 	reloadMu   sync.Mutex
 	validation fileValidation
@@ -45,14 +47,6 @@ type reloader struct {
 }
 
 func (active *activeConfig) yamlSettings() config.Config { return active.configMap.fileConfig }
-
-func (rl *reloader) Preview(ctx context.Context) (admin.Reconfiguration, error) {
-	next, err := rl.loadNext()
-	if err != nil {
-		return admin.Reconfiguration{}, err
-	}
-	return rl.classifyChanges(next, rl.translator.loadIncludesForReload(ctx, next)), nil
-}
 
 func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFiles) admin.Reconfiguration {
 	report := admin.Reconfiguration{File: rl.file, Refused: includeFiles.Refused}
@@ -84,7 +78,7 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 
 // Reload reads headgate.yaml again and applies it. If it returns an error, nothing has changed: the reconcile loop is the only part
 // that can reject a configuration, so it is updated first.
-func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
+func (rl *reloader) Reload(ctx context.Context, in reloadInput) (admin.Reconfiguration, error) {
 	rl.reloadMu.Lock()
 	defer rl.reloadMu.Unlock()
 	next, err := rl.loadNext()
@@ -95,6 +89,17 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	}
 	includeFiles := rl.translator.loadIncludesForReload(ctx, next)
 	report := rl.classifyChanges(next, includeFiles)
+	if err := rl.addClosedRoutes(ctx, next, &report); err != nil && !in.Force {
+		rl.env.log.Warn("the configuration is not reloaded", "err", err)
+		return admin.Reconfiguration{}, err
+	}
+	// Only this closure is refused, because it is almost always a typo. An administrator may need any other at once, to shut somebody out.
+	if len(report.MissingPolicies) > 0 && !in.Force {
+		err := missingPolicyError(report)
+		rl.env.log.Warn("the configuration is not reloaded", "err", err)
+		rl.recordRefusedReload(err)
+		return admin.Reconfiguration{}, err
+	}
 	takeReloadableKeys := func(currentYAML config.Config) config.Config { return configAfterReload(currentYAML, next) }
 	before, after, err := rl.reconfigureLoop(ctx, includeFiles, takeReloadableKeys)
 	switch {
@@ -122,6 +127,9 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	rl.reloadVIPProcess(ctx, before, after, &report)
 	report.Applied = true
 	rl.env.log.Info("configuration reloaded", "keys", report.Reload, "restart", report.Restart, "restartVip", report.RestartVIP)
+	if report.ClosedCount > 0 {
+		rl.env.log.Warn("the reload has closed routes", "count", report.ClosedCount, "first", report.Closed[0])
+	}
 	return report, nil
 }
 
@@ -203,11 +211,15 @@ func (rl *reloader) loadNext() (config.Config, error) {
 	if err != nil {
 		return next, err
 	}
-	if err := acceptedconfig.CheckNewPaths(rl.file, rl.env.config, next); err != nil {
-		return next, err
+	return next, rl.checkNext(rl.file, next)
+}
+
+func (rl *reloader) checkNext(file string, next config.Config) error {
+	if err := acceptedconfig.CheckNewPaths(file, rl.env.config, next); err != nil {
+		return err
 	}
-	if err := rl.checkClusters(next); err != nil {
-		return next, err
+	if err := rl.checkClusters(file, next); err != nil {
+		return err
 	}
-	return next, acceptedconfig.CheckPools(rl.file, next, rl.syncer.leases)
+	return acceptedconfig.CheckPools(file, next, rl.syncer.leases)
 }

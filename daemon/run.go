@@ -24,6 +24,8 @@ type Options struct {
 	// Level controls the level of Log. A reload or a request on the admin socket can change it.
 	Level *slog.LevelVar
 	Load  func() (config.Config, error)
+	// LoadDraft is like Load, but takes the text of a file, which the daemon may be unable to read.
+	LoadDraft func(file string, text []byte) (config.Config, error)
 	// File is the configuration file that Load reads; "" if there is none.
 	File string
 	// ConfigErr is set if File is invalid, and the caller passes the last accepted configuration to Run instead. That is the

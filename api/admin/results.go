@@ -1,5 +1,16 @@
 package admin
 
+import "strings"
+
+// DraftPath is where the admin socket takes a Draft, and responds with the Reconfiguration that it would cause.
+const DraftPath = "/v1/draft"
+
+// Draft is a configuration file that is not installed yet.
+type Draft struct {
+	File string `json:"file"` // only for messages
+	Text []byte `json:"text"`
+}
+
 // Reconfiguration is the result of `headgate reload`, or of its dry run. It lists the keys of the configuration file that have changed.
 type Reconfiguration struct {
 	File string `json:"file"`
@@ -13,6 +24,17 @@ type Reconfiguration struct {
 	Pending string `json:"pending,omitempty"`
 	// Refused lists the custom nginx files in proxy.includeDir that were rejected, with the reasons. The rest of the reload is not affected.
 	Refused []string `json:"refused,omitempty"`
+	// ClosedCount is the number of served routes that the change closes. Closed lists the first 50, each with the reason.
+	ClosedCount int      `json:"closedCount,omitempty"`
+	Closed      []string `json:"closed,omitempty"`
+	// MissingPolicies lists the EdgePolicies that close routes because they do not exist. A reload must then be forced.
+	MissingPolicies []string `json:"missingPolicies,omitempty"`
+}
+
+// MissingPolicyAdvice says why a reload with MissingPolicies is refused, and how to go on.
+func (r Reconfiguration) MissingPolicyAdvice() string {
+	return "policies: there is no EdgePolicy " + strings.Join(r.MissingPolicies, " or ") +
+		": create it, correct the name, or close its routes with 'headgate reload --force'"
 }
 
 // Normalized returns a copy whose lists of keys are never nil, so that JSON shows [] instead of null.

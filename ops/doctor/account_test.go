@@ -180,6 +180,18 @@ func TestConfigurationMustBeReadableByProxyUser(t *testing.T) {
 		" -> chmod 0644 "+r.ConfigFile)
 }
 
+func TestADraftInAPrivateFolderDoesNotFailTheCheck(t *testing.T) {
+	r := newPackagedHostChecker(t)
+	r.ConfigFile = createOwnedFile(t, "new.yaml", 0o644, rootID, rootID)
+	dir := filepath.Dir(r.ConfigFile)
+	if err := os.Chmod(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	r.checkConfigReadable()
+	expectFindings(t, r, "warn the services cannot read the configuration where it is, because they have no access to "+dir+
+		" -> to use it, run: install -m 0644 "+r.ConfigFile+" /etc/headgate/headgate.yaml")
+}
+
 // The state folder is first missing, then owned by root, and then owned by the daemon.
 func TestFoldersMustBeAccessibleToDaemon(t *testing.T) {
 	r := newPackagedHostChecker(t)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/api/admin"
+	"headgate/config"
 	"headgate/internal/account"
 	"headgate/internal/health"
 	"headgate/internal/shell"
@@ -51,8 +52,6 @@ func (r *checker) checkConfiguration(ctx context.Context) {
 }
 
 func (r *checker) compareWithDaemon(ctx context.Context, status admin.Status) {
-	requestCtx, cancel := context.WithTimeout(ctx, daemonTimeout)
-	defer cancel()
 	if status.Version != r.Version {
 		r.warn("the running daemon (PID %d) is version %s, this binary is %s", status.PID, status.Version, r.Version).fix(fixByRestart)
 	} else {
@@ -64,7 +63,7 @@ func (r *checker) compareWithDaemon(ctx context.Context, status admin.Status) {
 		r.warn("the running daemon reads %s %s, but the configuration names another source", status.Source.Kind, status.Source.Detail).
 			fix(fixByRestart)
 	}
-	r.checkPendingChanges(requestCtx, status)
+	r.checkPendingChanges(ctx, status)
 }
 
 // The configuration file holds no secrets, so the fix makes it readable for all users.
@@ -78,6 +77,11 @@ func (r *checker) checkConfigReadable() {
 		fix := "chmod o+x "
 		if info, err := os.Stat(blocked); err == nil && !info.IsDir() {
 			fix = "chmod 0644 "
+		} else if file, _ := filepath.Abs(r.ConfigFile); !strings.HasPrefix(file, filepath.Dir(config.DefaultFile)+"/") {
+			// The file is probably a draft, and a folder such as /root must stay private.
+			r.warn("the services cannot read the configuration where it is, because they have no access to %s", blocked).
+				fix("to use it, run: install -m 0644 " + shell.Quote(r.ConfigFile) + " " + config.DefaultFile)
+			return
 		}
 		r.fail("the service user %s cannot read the configuration, because it has no access to %s", name, blocked).
 			fix(fix + shell.Quote(blocked))
@@ -88,7 +92,7 @@ func (r *checker) checkConfigReadable() {
 // environment variables can override keys.
 func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) {
 	var pending admin.Reconfiguration
-	// A GET of /reload only previews the changes. It can take long, because it may run `nginx -t`, after waiting for a running reload.
+	// A GET of /reload only previews the changes. It can take long, because it may wait for a reload, run `nginx -t` and build the routes.
 	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reload", Timeout: time.Minute}, &pending)
 	switch {
 	case errors.Is(err, admin.ErrRefused):
@@ -107,6 +111,12 @@ func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) 
 	if len(pending.Reload) > 0 {
 		r.warn("keys were changed since the running daemon (PID %d) read them: %s", status.PID, strings.Join(pending.Reload, ", ")).
 			fix(fixByReload)
+	}
+	if len(pending.MissingPolicies) > 0 {
+		r.warn("a reload would be refused, and a restart would close routes: %d, such as %s", pending.ClosedCount, pending.Closed[0]).
+			fix(pending.MissingPolicyAdvice())
+	} else if len(pending.Closed) > 0 {
+		r.warn("a reload would close routes: %d, such as %s", pending.ClosedCount, pending.Closed[0]).fix("headgate reload --dry-run")
 	}
 	for _, why := range pending.Refused {
 		r.warn("nginx directives are refused: %s", admin.OneLine(why)).fix("correct or remove the file, then " + fixByReload)

@@ -145,7 +145,9 @@ export interface Operations {
   reload: {
     method: "POST";
     path: "/reload";
-    query: {};
+    query: {
+      force?: boolean;
+    };
     body: undefined;
     response: AdminReconfiguration;
   };
@@ -787,6 +789,9 @@ export interface AdminReconfiguration {
   done: boolean;
   pending?: string;
   refused?: string[];
+  closedCount?: number;
+  closed?: string[];
+  missingPolicies?: string[];
 }
 
 export interface AdminReload {

@@ -61,6 +61,7 @@ Exit codes:
 			options := daemon.Options{
 				Version: cli.Version(), Log: log, Level: level, File: file, ConfigErr: fileErr,
 				Load:         func() (config.Config, error) { return cli.LoadConfig(cmd, config.SourceRequired) },
+				LoadDraft:    func(file string, text []byte) (config.Config, error) { return loadDraft(cmd, file, text) },
 				LoadAccepted: func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.SourceRequired) },
 			}
 			if err := daemon.Run(ctx, cfg, options); err != nil {
@@ -74,4 +75,13 @@ Exit codes:
 	}
 	cli.AddAllConfigFlags(cmd)
 	return cmd
+}
+
+// loadDraft applies the daemon's flags and environment to the text, as a reload would.
+func loadDraft(cmd *cobra.Command, file string, text []byte) (config.Config, error) {
+	overrides, err := cli.FlagOverrides(cmd)
+	if err != nil {
+		return config.Config{}, err
+	}
+	return config.DetectHost().LoadText(file, text, overrides, config.SourceRequired)
 }

@@ -235,6 +235,43 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 	}
 }
 
+func TestARefusedReloadStopsTheRunAndRestoresTheFile(t *testing.T) {
+	node := newProductionInventory(t)
+	writeFile(t, filepath.Join(node.dir, "configure.yml"),
+		strings.Replace(configurePlaybook, "  tasks:", "  serial: 1\n  max_fail_percentage: 0\n  tasks:", 1))
+	file := filepath.Join(node.dir, "edge1", "headgate.yaml")
+	setConfigKey := node.configureLocalDaemon()
+	writeFile(t, filepath.Join(node.dir, "manifests", "shop.yaml"), `
+{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate}, spec: {controller: headgate.io/ingress}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: web}
+spec: {ingressClassName: headgate, defaultBackend: {service: {name: web, port: {number: 80}}}}
+`)
+	node.requireSuccess(node.runPlaybook("configure.yml", "--limit", "edge1"))
+	node.runDaemon(file)
+	previous := product.Read(t, file)
+
+	setConfigKey("policies", []map[string]string{{"use": "platform/typo"}})
+	node.assertFailsWith(node.runPlaybook("configure.yml"), "there is no EdgePolicy platform/typo")
+	if got := product.Read(t, file); got != previous {
+		t.Errorf("the refused file has stayed:\n%s", got)
+	}
+	if written, _ := os.ReadDir(filepath.Join(node.dir, "edge2")); len(written) != 0 {
+		t.Errorf("the run has gone on to the second host, and has written %v", written)
+	}
+
+	node.vars["edge_reload_force"] = true
+	forced := node.runPlaybook("configure.yml", "--limit", "edge1")
+	node.requireSuccess(forced)
+	if !strings.Contains(forced.output, "of Ingress default/web") || !strings.Contains(product.Read(t, file), "platform/typo") {
+		t.Errorf("the forced run has not applied the file and listed the closed route:\n%s", forced.output)
+	}
+}
+
 func (n *controlNode) configureLocalDaemon() (set func(key string, value any)) {
 	n.t.Helper()
 	manifests := filepath.Join(n.dir, "manifests")

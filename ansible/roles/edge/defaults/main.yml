@@ -46,6 +46,7 @@ edge_dashboard_tokens: []
 edge_manifests: []
 
 edge_config: {}
+edge_reload_force: false
 
 edge_wait_seconds: 120
 edge_drain_force: false

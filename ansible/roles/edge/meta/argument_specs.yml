@@ -195,6 +195,10 @@ argument_specs:
         description: Further keys of headgate.yaml, as they stand there. They win over what the other variables give.
         type: dict
         default: {}
+      edge_reload_force:
+        description: Apply the configuration even if it closes routes by naming an EdgePolicy that does not exist.
+        type: bool
+        default: false
       edge_wait_seconds:
         description: For how long to wait until a host serves, or an address has moved.
         type: int
