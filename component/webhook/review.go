@@ -75,6 +75,9 @@ func (s *Server) review(
 		return response, admitted
 	}
 	refusals, warnings := describeProblems(verdict, kind.Name, change.New.Metadata().Name)
+	if len(refusals) == 0 {
+		warnings = append(describeClosedRoutes(verdict), warnings...) // They come first, because the API server drops the last warnings.
+	}
 	response.Warnings = warnings
 	if isDryRun(request) && len(refusals) == 0 {
 		response.Warnings = append(response.Warnings, describeAccessChecks(verdict, kind.Name, change.New.Metadata().Key)...)
@@ -151,6 +154,20 @@ func describeProblems(verdict admission.Verdict, kind, name string) (refusals, w
 		}
 	}
 	return firstLines(refusals), firstLines(warnings)
+}
+
+func describeClosedRoutes(verdict admission.Verdict) (lines []string) {
+	listed := verdict.Closed[:min(len(verdict.Closed), maxLines)]
+	for _, route := range listed {
+		lines = append(lines, textfile.OneLine("this change closes "+route.String()))
+	}
+	if more := len(verdict.Closed) - len(listed); more > 0 {
+		lines = append(lines, fmt.Sprintf("this change closes further routes: %d", more))
+	}
+	if verdict.ClosedElsewhere > 0 {
+		lines = append(lines, fmt.Sprintf("this change closes routes of other namespaces: %d", verdict.ClosedElsewhere))
+	}
+	return lines
 }
 
 // If a policy belongs to another namespace, the lines only say that "some requests" are exempt from it, and not which.

@@ -13,7 +13,9 @@ import (
 	"slices"
 	"time"
 
+	"headgate/gateway/closure"
 	"headgate/gateway/compose"
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -129,6 +131,9 @@ func (v *Validator) Review(ctx context.Context, state State, change Change, now 
 	buildBefore, _ := v.trialBuild(ctx, state, change.Kind, key, change.Old, now)
 	buildAfter, verdict := v.trialBuild(ctx, state, change.Kind, key, change.New, now)
 	verdict.Built = buildAfter
+	if change.Kind.Name == snapshot.KindEdgePolicy {
+		verdict.Closed, verdict.ClosedElsewhere = v.visibleTo(key, closure.Between(buildBefore, buildAfter))
+	}
 	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata())
 	problemsBefore := append(relevantProblems(buildBefore, buildAfter, subject), v.pathTypeProblems(buildBefore, change.Old)...)
 	problemsAfter := append(relevantProblems(buildAfter, buildBefore, subject), v.pathTypeProblems(buildAfter, change.New)...)
@@ -141,6 +146,23 @@ func (v *Validator) Review(ctx context.Context, state State, change Change, now 
 		}
 	}
 	return verdict
+}
+
+// visibleTo hides the routes of other namespaces from the author of a policy. The exception is a policy that headgate.yaml names, because
+// the administrator has put its author in charge of those routes.
+func (v *Validator) visibleTo(policy snapshot.Key, routes []closure.Route) (visible []closure.Route, hidden int) {
+	namesPolicy := func(d edgepolicy.Default) bool { return d.Policy == policy }
+	options := &v.config.Options
+	isDefault := slices.ContainsFunc(options.Policies, namesPolicy)
+	for _, defaults := range options.ClassPolicies {
+		isDefault = isDefault || slices.ContainsFunc(defaults, namesPolicy)
+	}
+	for _, route := range routes {
+		if isDefault || route.Object.Namespace == policy.Namespace {
+			visible = append(visible, route)
+		}
+	}
+	return visible, len(routes) - len(visible)
 }
 
 func (v *Validator) trialBuild(

@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/admission"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose/composetest"
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -156,6 +157,28 @@ func (f *fixture) expect(name, manifest string, want ...string) admission.Verdic
 		f.t.Errorf("%s: got %q, want %q\n%s\n%v", name, got, want, manifest, v.Problems)
 	}
 	return v
+}
+
+func TestAnEditedPolicyListsTheRoutesThatItCloses(t *testing.T) {
+	f := newFixture(t)
+	f.Spec("EdgePolicy platform/base", "shareWith: [shop]", "proxy: {maxBodySize: 1MiB}")
+	f.Spec("Gateway shop/sql", "gatewayClassName: us", "listeners: [{name: sql, port: 5432, protocol: TCP}]")
+	f.Apply("TCPRoute shop/db", `{metadata: {annotations: {headgate.io/policies: platform/base}},
+  spec: {parentRefs: [{name: sql}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
+	expectClosed := func(spec, want string) {
+		t.Helper()
+		v := f.expect("EdgePolicy platform/base", spec)
+		if got := fmt.Sprint(v.Closed, v.ClosedElsewhere); got != want {
+			t.Errorf("%s closes %s, want %s", spec, got, want)
+		}
+	}
+	const deny = "spec: {shareWith: [shop], clients: {deny: [198.51.100.0/24]}}"
+	expectClosed("spec: {shareWith: [shop], proxy: {maxBodySize: 2MiB}}", "[] 0")
+	expectClosed(deny, "[] 1")
+
+	f.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "platform", Name: "base"}}}
+	f.validator = admission.New(admission.Config{Options: f.Options, Proxy: f.proxy})
+	expectClosed(deny, "[tcp port 5432 of TCPRoute shop/db: it refuses all connections] 0")
 }
 
 func TestNewIngresses(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/closure"
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -21,6 +22,10 @@ type Verdict struct {
 	Unchecked []string
 	// Built is the configuration that would be served if the change were accepted. Only Review sets it.
 	Built *compose.Result
+	// Closed lists the served routes that a change of an EdgePolicy closes. ClosedElsewhere counts the routes that are not listed, because
+	// they belong to other namespaces.
+	Closed          []closure.Route
+	ClosedElsewhere int
 }
 
 func (v *Verdict) addUnchecked(unchecked string) {
