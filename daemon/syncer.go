@@ -44,6 +44,7 @@ type syncer struct {
 	problems   *kubestatus.ProblemLog
 	buildTimer symptoms.BuildTimer
 	history    *changes.History
+	journal    *changes.Journal
 	// Until the first pass, nginx serves the routes that were restored from disk. outline points to a function that summarizes those routes
 	// in the form of a build result. It is nil after the first pass.
 	outline atomic.Pointer[func() *compose.Result]
@@ -58,6 +59,7 @@ func newSyncer(env *environment, inputs *buildInputs, plane *dataPlane, translat
 	sy := &syncer{
 		env: env, inputs: inputs, plane: plane, translator: translator, components: cs,
 		problems:      kubestatus.NewProblemLog(env.log.With("component", "build")),
+		journal:       changes.NewJournal(env.log.With("component", "changes")),
 		passSucceeded: make(chan struct{}, 1),
 	}
 	sy.stackLayers()
@@ -139,6 +141,7 @@ func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *
 	sy.builderState.Store(&lastGood)
 	sy.outline.Store(nil)
 	sy.history.RecordPorts(time.Now(), pass.Result.Model.Streams)
+	sy.journal.Record(time.Now(), pass.Revision, pass.Objects, pass.Result)
 	sy.components.all.AfterSync(component.Sync{
 		Started: pass.Started, Config: &active.config, Options: &active.options, Objects: pass.Objects, Result: pass.Result,
 		Classless: lastGood.Classless,

@@ -157,6 +157,14 @@ type Meta struct {
 	// puts the edited version here. A build then sees that the author wants to restrict access, and makes the routes fail closed.
 	// If there never was a good version, the Snapshot holds the invalid object, and Draft points to that object itself.
 	Draft Object `json:"-"`
+	// LastWrite is only for the log, and is zero if it is unknown.
+	LastWrite Write `json:"-"`
+}
+
+// Write is an entry of metadata.managedFields. A client chooses its own Manager, so that is a hint and not an identity.
+type Write struct {
+	Manager string
+	Unix    int64 // seconds
 }
 
 // DraftMessage is the message for access control that fails closed because its object has a Draft.

@@ -71,7 +71,7 @@ func (c *objectCache) transform(kind snapshot.Kind) cache.TransformFunc {
 		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasHeadgateConditions() {
 			return c.convertWithStatus(kind, custom)
 		}
-		return c.getOrConvert(kind.Name, o, func() (snapshot.Object, error) { return trim(kind, in) }), nil
+		return c.getOrConvert(kind.Name, o, func() (snapshot.Object, error) { return trimWritten(kind, in, lastWriteOf(o)) }), nil
 	}
 }
 
@@ -80,6 +80,7 @@ func (c *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Uns
 	if err != nil {
 		return nil, err
 	}
+	lastWrite := lastWriteOf(in)
 	// The status and managedFields make up two thirds of a route, so drop them before the conversion. Only a Gateway's conversion needs them,
 	// to read its addresses and to see who has written them.
 	if kind.Name != "Gateway" {
@@ -87,7 +88,7 @@ func (c *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Uns
 		in.SetManagedFields(nil)
 	}
 	// Copy the cache's entry, because it is shared and must not be modified.
-	cached := *c.getOrConvert(kind.Name, in, func() (snapshot.Object, error) { return trim(kind, in) })
+	cached := *c.getOrConvert(kind.Name, in, func() (snapshot.Object, error) { return trimWritten(kind, in, lastWrite) })
 	cached.status = &snapshot.ObservedStatus{
 		Meta: snapshot.Meta{
 			Key: cached.id.key, UID: string(cached.uid), ResourceVersion: cached.resourceVersion, Generation: in.GetGeneration(),
@@ -95,6 +96,14 @@ func (c *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Uns
 		Version: kind.Version, Status: status,
 	}
 	return &cached, nil
+}
+
+func trimWritten(kind snapshot.Kind, in any, lastWrite snapshot.Write) (snapshot.Object, error) {
+	object, err := trim(kind, in)
+	if object != nil {
+		object.Metadata().LastWrite = lastWrite
+	}
+	return object, err
 }
 
 func trim(kind snapshot.Kind, in any) (snapshot.Object, error) {
