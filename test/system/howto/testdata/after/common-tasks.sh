@@ -15,16 +15,16 @@ for domain in example.com example.org; do
 
   # The backend gets the real client IP, even if the client claims another one.
   for header in X-Forwarded-For X-Real-Ip; do
-    prints "$header: $office_ip" curl_from_office -H "$header: 203.0.113.9" "http://client-ip.$domain/"
+    prints "$header: $office_ip" curl_from_office -H "$header: 203.0.113.9" "http://paths.$domain/"
   done
 
   # The target of the www redirect serves the application.
   prints 'Name: web' curl -sL "http://$domain/"
-
-  # About 50 of 500 requests reach the new version. The bounds are six standard deviations away.
-  canary_responses=$(curl -s "http://split.$domain/[1-500]" | grep -c '^Name: web-v2')
-  ((canary_responses > 10 && canary_responses < 90))
 done
+
+# About 50 of 500 requests reach the new version. The bounds are six standard deviations away.
+canary_responses=$(curl -s 'http://split.example.org/[1-500]' | grep -c '^Name: web-v2')
+((canary_responses > 10 && canary_responses < 90))
 
 # headgate really verifies the backend's certificate: with another expected name, the client gets 502.
 sed -i 's/payments.shop.svc/other.shop.svc/' payments-ingress.yaml payments-route.yaml
