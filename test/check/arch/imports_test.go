@@ -18,7 +18,8 @@ var layerOrder = strings.Fields(`
 
 	vip vip/speaker vip/election vip/served vip/grade
 
-	gateway/compose/composetest gateway/routecheck gateway/admission gateway/translate gateway/plan gateway/nginxconf gateway/compose
+	gateway/compose/composetest gateway/routecheck gateway/admission gateway/closure
+	gateway/translate gateway/plan gateway/nginxconf gateway/compose
 	gateway/luastate gateway/foreign gateway/ipam gateway/edgepolicy gateway/filter/all gateway/filter gateway/annotations gateway/claim
 	gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot gateway/redact gateway
 
