@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"go.uber.org/goleak"
 
+	"headgate/internal/health"
 	"headgate/internal/socket"
 )
 
@@ -432,6 +433,7 @@ func TestMetricsAreLintedAndDocumented(t *testing.T) {
 		status := healthyStatus()
 		status.FailedComponents = []FailedComponent{{Name: "acme"}} // otherwise its metric has no series
 		status.Source.Credential = &Credential{Kind: "token", Expires: testTime()}
+		status.Conditions = append(status.Conditions, health.New(health.RouteFailing, "requests fail"))
 		return status
 	})
 	families, err := m.Gatherer().Gather()

@@ -199,11 +199,26 @@ func conditionMetrics() metric.Table[Status] {
 		metric.GaugeVec("headgate_host_conditions",
 			"Current conditions of this host, by code. Codes that do not apply have no series.",
 			[]string{"code"}, byCode),
+		metric.GaugeVec("headgate_route_failing",
+			"1 for each Ingress or route with the condition RouteFailing, for about 50 of them at most.",
+			[]string{"namespace", "kind", "ingress"}, emitFailingRoutes),
 		metric.GaugeVec("headgate_host_state",
 			"1 for the state that `headgate status` shows: ok, needs attention, drained, degraded.",
 			[]string{"state"}, byState),
 		metric.Counter("headgate_nginx_worker_crashes_total",
 			"nginx workers that crashed or were killed, and that nginx has replaced.",
 			crashes),
+	}
+}
+
+// An object has a condition for each of its hostnames and Services, but Prometheus rejects a series that appears twice.
+func emitFailingRoutes(s Status, emit metric.Emit) {
+	seen := map[[2]string]bool{}
+	for _, c := range s.Conditions {
+		if key := [2]string{c.RouteKind, c.Route}; c.Code == health.RouteFailing && !seen[key] {
+			seen[key] = true
+			namespace, _, _ := strings.Cut(c.Route, "/")
+			emit(1, namespace, c.RouteKind, c.Route)
+		}
 	}
 }

@@ -39,7 +39,7 @@ const (
 	proxyTimeout = 5 * time.Second
 	// maxParsedBytes is the largest metrics text that is parsed, which is enough for about 4,000 routes. Larger text is passed on
 	// unparsed, because parsing and encoding the metrics of 20,000 routes would exceed the scrape timeout.
-	maxParsedBytes = 16 << 20
+	maxParsedBytes = 19 << 20
 )
 
 // Call IncludeProxy before Serve.

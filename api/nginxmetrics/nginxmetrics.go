@@ -119,25 +119,18 @@ type labeledRoute struct {
 func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries canaries) []labeledRoute {
 	relabeled := make([]labeledRoute, 0, len(routes))
 	for _, route := range routes {
-		namespace, name, hasIngress := strings.Cut(route.Ingress, "/")
+		_, name, hasIngress := strings.Cut(route.Ingress, "/")
 		if !hasIngress {
 			continue // These requests matched no route. ingress-nginx does not report them either.
 		}
-		labelValues := route.RouteKey
-		labelValues.Ingress = name
 		// As in ingress-nginx, its requests count under the name of the main Ingress, with an additional label "canary".
 		canary, isCanary := canaries[canaryRoute{route.Host, route.Ingress, route.Service}]
 		if isCanary {
-			labelValues.Ingress = canary.mainIngress
+			name = canary.mainIngress
 		}
-		// The labels of a sample must be in alphabetical order. A route's labels are stored in pieces, so that a sample can insert its own label
-		// method, reason or status between them. The new labels (marked with +) belong at the start of two pieces:
-		//
-		//	BeforeMethod: +canary, +controller_*, host, ingress, kind
-		//	BeforeReason: +namespace, port
-		labels := labelValues.Labels()
+		// The labels of a sample must be in alphabetical order, in which canary and controller_* come before host.
+		labels := route.Labels(name)
 		labels.BeforeMethod = canary.labels + controllerLabels + "," + labels.BeforeMethod
-		labels.BeforeReason = commaLabel("namespace", namespace) + labels.BeforeReason
 		relabeled = append(relabeled, labeledRoute{route, labels})
 	}
 	return relabeled

@@ -16,15 +16,17 @@ var families = sync.OnceValue(lua.Families) //nolint:gochecknoglobals // a const
 // reason or status, so the route's labels are split into three pieces, between which these can be inserted.
 type RouteLabels struct {
 	BeforeMethod string // such as host="shop.test",ingress="shop/web",kind="Ingress"
-	BeforeReason string // such as ,port="80"
+	BeforeReason string // such as ,namespace="shop",port="80"
 	BeforeStatus string // such as ,service="cart"
 }
 
-func (k RouteKey) Labels() RouteLabels {
+// Labels formats the route's labels, with the given value for the label ingress. The label namespace is always that of k.Ingress.
+func (k RouteKey) Labels(ingress string) RouteLabels {
+	namespace, _, _ := strings.Cut(k.Ingress, "/")
 	return RouteLabels{
-		BeforeMethod: `host="` + escapeLabelValue(k.Host) + `",ingress="` + escapeLabelValue(k.Ingress) +
+		BeforeMethod: `host="` + escapeLabelValue(k.Host) + `",ingress="` + escapeLabelValue(ingress) +
 			`",kind="` + escapeLabelValue(k.Kind) + `"`,
-		BeforeReason: Label(",port", k.Port),
+		BeforeReason: `,namespace="` + escapeLabelValue(namespace) + `",port="` + escapeLabelValue(k.Port) + `"`,
 		BeforeStatus: Label(",service", k.Service),
 	}
 }
@@ -33,7 +35,7 @@ func (k RouteKey) Labels() RouteLabels {
 func (r Report) Expand(w *Writer) {
 	labels := make([]RouteLabels, len(r.Routes))
 	for i, route := range r.Routes {
-		labels[i] = route.Labels()
+		labels[i] = route.Labels(route.Ingress)
 	}
 	for _, family := range families() {
 		w.Family(family.Name, family.Kind, family.Help)
@@ -117,11 +119,7 @@ func (h *histogram) write(w *Writer, part, name string, labels RouteLabels) {
 	}
 	switch part {
 	case "bucket":
-		var cumulative float64
-		for i, bound := range bucketBounds() {
-			cumulative += h.buckets[i]
-			w.Sample(name, cumulative, labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus, `,le="`, bound, `"`)
-		}
+		w.writeBuckets(name, &h.buckets, labels)
 	case "sum":
 		w.Sample(name, h.sumMilliseconds/1000, labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus)
 	case "count":

@@ -41,35 +41,35 @@ func TestExpand(t *testing.T) {
 			// Four requests took 12027 ms in total: two up to 5 ms, one up to 25 ms, and one over 10 s. Prometheus buckets are cumulative.
 			"#route|300|1.5e+15|12027 2 0 1 0 0 0 0 0 0 0 0 1|0|POST/403=1 GET/200=3 |forbidden=1|a.test|shop/web|cart|80\n",
 			// "…" stands for the labels host, ingress and kind, which are the same in every line.
-			strings.ReplaceAll(`requests_total{…,method="GET",port="80",service="cart",status="200"} 3
-requests_total{…,method="POST",port="80",service="cart",status="403"} 1
-failures_total{…,port="80",reason="forbidden",service="cart"} 1
-request_duration_seconds_bucket{…,port="80",service="cart",le="0.005"} 2
-request_duration_seconds_bucket{…,port="80",service="cart",le="0.01"} 2
-request_duration_seconds_bucket{…,port="80",service="cart",le="0.025"} 3
-request_duration_seconds_bucket{…,port="80",service="cart",le="0.05"} 3
-request_duration_seconds_bucket{…,port="80",service="cart",le="0.1"} 3
-request_duration_seconds_bucket{…,port="80",service="cart",le="0.25"} 3
-request_duration_seconds_bucket{…,port="80",service="cart",le="0.5"} 3
-request_duration_seconds_bucket{…,port="80",service="cart",le="1"} 3
-request_duration_seconds_bucket{…,port="80",service="cart",le="2.5"} 3
-request_duration_seconds_bucket{…,port="80",service="cart",le="5"} 3
-request_duration_seconds_bucket{…,port="80",service="cart",le="10"} 3
-request_duration_seconds_bucket{…,port="80",service="cart",le="+Inf"} 4
-request_duration_seconds_sum{…,port="80",service="cart"} 12.027
-request_duration_seconds_count{…,port="80",service="cart"} 4
-received_bytes_total{…,port="80",service="cart"} 300
-sent_bytes_total{…,port="80",service="cart"} 1500000000000000
+			strings.ReplaceAll(`requests_total{…,method="GET",namespace="shop",port="80",service="cart",status="200"} 3
+requests_total{…,method="POST",namespace="shop",port="80",service="cart",status="403"} 1
+failures_total{…,namespace="shop",port="80",reason="forbidden",service="cart"} 1
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="0.005"} 2
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="0.01"} 2
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="0.025"} 3
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="0.05"} 3
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="0.1"} 3
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="0.25"} 3
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="0.5"} 3
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="1"} 3
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="2.5"} 3
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="5"} 3
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="10"} 3
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="+Inf"} 4
+request_duration_seconds_sum{…,namespace="shop",port="80",service="cart"} 12.027
+request_duration_seconds_count{…,namespace="shop",port="80",service="cart"} 4
+received_bytes_total{…,namespace="shop",port="80",service="cart"} 300
+sent_bytes_total{…,namespace="shop",port="80",service="cart"} 1500000000000000
 `, "…", `host="a.test",ingress="shop/web",kind="Ingress"`),
 		},
 		"labels are escaped": {
 			"#route|1|0|0|0|||a\"\\b\xff|shop/web|||HTTPRoute\n",
-			`received_bytes_total{host="a\"\\b` + "\uFFFD" + `",ingress="shop/web",kind="HTTPRoute",port="",service=""} 1` + "\n",
+			`received_bytes_total{host="a\"\\b` + "\uFFFD" + `",ingress="shop/web",kind="HTTPRoute",namespace="shop",port="",service=""} 1` + "\n",
 		},
 		"equal labels are added up": {
 			// The first line leaves its labels out, and the second has empty labels. That is the same, so 1 + 2 requests give one sample.
 			"#route|0|0|0|0|GET/404=1||\n#route|0|0|0|0|GET/404=2|||||\n",
-			`requests_total{host="",ingress="",kind="",method="GET",port="",service="",status="404"} 3` + "\n",
+			`requests_total{host="",ingress="",kind="",method="GET",namespace="",port="",service="",status="404"} 3` + "\n",
 		},
 		"upstreams": {
 			// The upstream "a" has an empty field for the requests in flight, so it gets no sample upstream_requests.

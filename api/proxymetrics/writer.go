@@ -42,6 +42,30 @@ func (w *Writer) Sample(name string, value float64, labels ...string) {
 	}
 }
 
+// Buckets are four fifths of a scrape, so the text that their lines share is put together only once.
+func (w *Writer) writeBuckets(name string, counts *[bucketCount]float64, labels RouteLabels) {
+	text := append(w.buffer, w.heading...)
+	w.heading = ""
+	start := len(text)
+	for _, piece := range [...]string{name, "{", labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus, `,le="`} {
+		text = append(text, piece...)
+	}
+	shared := text[start:]
+	var cumulative float64
+	for i, bound := range bucketBounds() {
+		if i > 0 {
+			text = append(text, shared...)
+		}
+		cumulative += counts[i]
+		text = append(append(text, bound...), `"} `...)
+		text = append(appendNumber(text, cumulative), '\n')
+	}
+	w.buffer = text
+	if len(w.buffer) >= flushBytes {
+		w.Flush()
+	}
+}
+
 func (w *Writer) Flush() {
 	_, _ = w.out.Write(w.buffer)
 	w.buffer = w.buffer[:0]

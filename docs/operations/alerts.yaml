@@ -1,5 +1,16 @@
-# Alerting rules for Prometheus: name this file under rule_files. They expect the label job="headgate", which headgate scrape-config sets.
+# Rules for Prometheus: name this file under rule_files. They expect the label job="headgate", which headgate scrape-config sets.
 groups:
+  - name: headgate-namespaces
+    rules:
+      - record: namespace:headgate_requests:rate5m
+        expr: sum by (site, namespace) (rate(headgate_proxy_requests_total{namespace!=""}[5m]))
+      - record: namespace:headgate_availability:ratio_rate5m
+        # The share of responses with a status below 500. An idle namespace has no value.
+        expr: >-
+          (sum by (site, namespace) (rate(headgate_proxy_requests_total{status!~"5.."}[5m])) or 0 * namespace:headgate_requests:rate5m)
+          / (namespace:headgate_requests:rate5m > 0)
+      - record: namespace:headgate_request_duration_seconds:p99_5m
+        expr: histogram_quantile(0.99, sum by (site, namespace, le) (rate(headgate_proxy_request_duration_seconds_bucket{namespace!=""}[5m]))) >= 0
   - name: headgate
     rules:
       - alert: HeadgateHostNotScraped
@@ -93,10 +104,10 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "Most routes or endpoints are gone ({{ $labels.code }}). Run headgate status."}
       - alert: HeadgateRoutesFailing
-        expr: headgate_host_conditions{code="RouteFailing"} > 0
+        expr: max by (site, namespace, kind, ingress) (headgate_route_failing)
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "{{ $value }} routes keep responding with a status of 500 or above. Run headgate status."}
+        annotations: {summary: "Requests for {{ $labels.kind }} {{ $labels.ingress }} keep failing. Run headgate status, or kubectl describe on that object."}
       - alert: HeadgatePluginTaskFailing
         expr: headgate_host_conditions{code="PluginTaskFailing"} > 0
         for: 5m

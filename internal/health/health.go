@@ -55,6 +55,9 @@ type Condition struct {
 	Remedy string `json:"remedy"`
 	// FailureReason is why the requests of a failing route fail, such as "connection-refused", if that is known.
 	FailureReason string `json:"failureReason,omitempty"`
+	// Route is "namespace/name" of the Ingress or route whose requests fail, and RouteKind its kind.
+	Route     string `json:"route,omitempty"`
+	RouteKind string `json:"routeKind,omitempty"`
 	// Service is "namespace/name" of the Service that is at fault for a failing route, and ServicePort its port, if they are known.
 	Service     string `json:"service,omitempty"`
 	ServicePort string `json:"servicePort,omitempty"`

@@ -41,7 +41,7 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 			continue
 		}
 		reported[route.RouteKey] = true
-		list = append(list, conditionForServerErrors(route, errorCount, failures, whyClosed))
+		list = append(list, withRoute(conditionForServerErrors(route, errorCount, failures, whyClosed), route.RouteKey))
 	}
 	// Add the routes whose faults do not show in the status code, such as a 200 response that is aborted halfway.
 	for _, summary := range failures {
@@ -52,10 +52,15 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 		}
 		if !reported[traffic.RouteOf(summary)] && len(list) < maxConditions {
 			reported[traffic.RouteOf(summary)] = true
-			list = append(list, conditionWithReason(summary, whyClosed))
+			list = append(list, withRoute(conditionWithReason(summary, whyClosed), traffic.RouteOf(summary)))
 		}
 	}
 	return list
+}
+
+func withRoute(condition health.Condition, route traffic.RouteKey) health.Condition {
+	condition.Route, condition.RouteKind = route.Object, route.Kind
+	return condition
 }
 
 func exceedsThresholds(errorCount, errorShare float64) bool {

@@ -2,22 +2,22 @@
 -- exposition.lua renders this list. Go code parses this file (lua.Families) for the daemon and for the metrics reference.
 return {
     { "headgate_proxy_requests_total", "counter",
-        "host, kind, ingress, service, port, method, status",
+        "host, namespace, kind, ingress, service, port, method, status",
         "Answered requests, by the route that they matched; the labels are empty if they matched "
         .. "none." },
-    { "headgate_proxy_failures_total", "counter", "host, kind, ingress, service, port, reason",
+    { "headgate_proxy_failures_total", "counter", "host, namespace, kind, ingress, service, port, reason",
         "Requests that were refused, failed or were cut off, by route and failure reason." },
     { "headgate_proxy_tls_failures_total", "counter", "reason",
         "TLS handshakes that the proxy has rejected, by failure reason." },
-    { "headgate_proxy_request_duration_seconds", "histogram", "host, kind, ingress, service, port",
+    { "headgate_proxy_request_duration_seconds", "histogram", "host, namespace, kind, ingress, service, port",
         "Time from the first byte of a request to the last byte of its answer, without tunnels "
         .. "(101)." },
-    { "headgate_proxy_upstream_duration_seconds", "histogram", "host, kind, ingress, service, port",
+    { "headgate_proxy_upstream_duration_seconds", "histogram", "host, namespace, kind, ingress, service, port",
         "Time from the connection to the last endpoint tried to the last byte of its answer, "
         .. "without tunnels (101)." },
-    { "headgate_proxy_received_bytes_total", "counter", "host, kind, ingress, service, port",
+    { "headgate_proxy_received_bytes_total", "counter", "host, namespace, kind, ingress, service, port",
         "Bytes received in requests, including headers." },
-    { "headgate_proxy_sent_bytes_total", "counter", "host, kind, ingress, service, port",
+    { "headgate_proxy_sent_bytes_total", "counter", "host, namespace, kind, ingress, service, port",
         "Bytes sent in responses, including headers." },
     { "headgate_proxy_cluster_requests_total", "counter", "cluster",
         "Requests and retries that were sent to a cluster, for Services that several clusters may "

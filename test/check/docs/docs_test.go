@@ -346,8 +346,8 @@ func TestAlertsAndGrafanaUseMetricsThatExist(t *testing.T) {
 	}
 	reference := read("reference/metrics.md")
 	for _, name := range []string{"operations/alerts.yaml", "operations/grafana.json"} {
-		for _, match := range search.Compile(t, `headgate_\w+`).FindAll(read(name)) {
-			metric := match[0]
+		for _, match := range search.Compile(t, `[^:](headgate_\w+)`).FindAll(read(name)) { // Only recording rules have a colon.
+			metric := match[1]
 			// A metric has a row in the reference's table. A histogram is listed there without the suffix "_bucket".
 			if !strings.Contains(reference, "| `"+strings.TrimSuffix(metric, "_bucket")+"` |") {
 				t.Errorf("%s: there is no metric %s", name, metric)

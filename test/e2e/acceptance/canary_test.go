@@ -105,7 +105,7 @@ func TestCanaries(t *testing.T) {
 		g.expectTrafficSplit("d", map[string]int{"new": 50, "next": 50}) // weights that add up to more than 100% are scaled down
 		g.await("requests are counted for the canary", func() bool {
 			_, series := scrape(g.t, metricsAddress)
-			return series["headgate_proxy_requests_total host=b.test ingress=default/b-new kind=Ingress method=GET port=80 "+
+			return series["headgate_proxy_requests_total host=b.test ingress=default/b-new kind=Ingress method=GET namespace=default port=80 "+
 				"service=new status=200"] >= 50 // the requests that expectTrafficSplit has sent to b.test
 		})
 	})

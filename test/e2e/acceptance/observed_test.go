@@ -122,8 +122,9 @@ func TestMetricsAfterTraffic(t *testing.T) {
 	for i := range 10 {
 		g.expectResponse(fmt.Sprintf("http://unknown%d.test/", i), "404")
 	}
-	const shop = "headgate_proxy_requests_total host=shop.test ingress=default/shop kind=Ingress method=GET port=80 service=shop status=200"
-	const unknownSeries = "headgate_proxy_requests_total host= ingress= kind= method=GET port= service= status=404"
+	const shop = "headgate_proxy_requests_total host=shop.test ingress=default/shop kind=Ingress method=GET " +
+		"namespace=default port=80 service=shop status=200"
+	const unknownSeries = "headgate_proxy_requests_total host= ingress= kind= method=GET namespace= port= service= status=404"
 	var text []byte
 	var series map[string]float64
 	g.await("the requests are counted", func() bool {

@@ -8,6 +8,7 @@ import (
 
 	"headgate/api/admin"
 	"headgate/internal/health"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -75,4 +76,16 @@ func TestALoadBalancerWithoutAPoolIsNamedUnlessAnotherControllerHasIt(t *testing
 		}
 	}
 	awaitOK(t, g)
+}
+
+func TestAFailingIngressIsOneSeriesWithItsNamespace(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, "")
+	g.Write("two.yaml", ingress("two", "nginx.ingress.kubernetes.io/server-alias: alias.test"))
+	failRequests(t, g, "two.test", "alias.test")
+	metrics := httpclient.Get(t.Context(), "http://"+g.Metrics+"/metrics").Must(t).Body
+	mustContain(t, metrics, `headgate_route_failing{ingress="default/two",kind="Ingress",namespace="default"} 1`)
+	if n := strings.Count(metrics, "headgate_route_failing{"); n != 1 {
+		t.Errorf("got %d series of failing routes, want 1", n)
+	}
 }

@@ -356,7 +356,8 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 			}
 			statusLine, _, _ := strings.Cut(got, "\r\n")
 			count502s := func() float64 {
-				return valuesByLabels(p.metrics()[requestsTotalMetric])["host="+hosts[name]+",ingress=,kind=,method=GET,port=,service=,status=502"]
+				counts := valuesByLabels(p.metrics()[requestsTotalMetric])
+				return counts["host="+hosts[name]+",ingress=,kind=,method=GET,namespace=,port=,service=,status=502"]
 			}
 			_, wantRejected := unframedResponses(t)[name]
 			isSingleResponse := strings.Count(got, "HTTP/1.1 ") == 1

@@ -139,20 +139,20 @@ func TestMetrics(t *testing.T) {
 	sent++
 	families := p.awaitRequestCount(sent)
 	want := map[string]float64{
-		"host=a.test,ingress=d/one,kind=Ingress,method=GET,port=80,service=a,status=200":       3,
-		"host=a.test,ingress=d/two,kind=Ingress,method=POST,port=80,service=a,status=200":      2,
-		"host=a.test,ingress=d/two,kind=Ingress,method=OTHER,port=80,service=a,status=200":     2, // BREW and BREWED
-		"host=a.test,ingress=,kind=,method=GET,port=,service=,status=404":                      1, // the path without a route
-		"host=*.wild.test,ingress=d/wild,kind=Ingress,method=GET,port=80,service=a,status=200": 20,
-		"host=,ingress=,kind=,method=GET,port=,service=,status=404":                            20, // the unknown hosts
-		"host=,ingress=,kind=,method=OTHER,port=,service=,status=400":                          1,  // the malformed request line
+		"host=a.test,ingress=d/one,kind=Ingress,method=GET,namespace=d,port=80,service=a,status=200":       3,
+		"host=a.test,ingress=d/two,kind=Ingress,method=POST,namespace=d,port=80,service=a,status=200":      2,
+		"host=a.test,ingress=d/two,kind=Ingress,method=OTHER,namespace=d,port=80,service=a,status=200":     2, // BREW and BREWED
+		"host=a.test,ingress=,kind=,method=GET,namespace=,port=,service=,status=404":                       1, // the path without a route
+		"host=*.wild.test,ingress=d/wild,kind=Ingress,method=GET,namespace=d,port=80,service=a,status=200": 20,
+		"host=,ingress=,kind=,method=GET,namespace=,port=,service=,status=404":                             20, // the unknown hosts
+		"host=,ingress=,kind=,method=OTHER,namespace=,port=,service=,status=400":                           1,  // the malformed request line
 	}
 	if got := valuesByLabels(families[requestsTotalMetric]); !maps.Equal(got, want) {
 		t.Errorf("counted %v\nwant %v", got, want)
 	}
 	// The Ingress "two" has had four requests, two of them with a body of 5000 bytes. For the byte counters, the values below are lower
 	// bounds. For the duration histograms, they are the exact number of requests.
-	labelsOfIngressTwo := "host=a.test,ingress=d/two,kind=Ingress,port=80,service=a"
+	labelsOfIngressTwo := "host=a.test,ingress=d/two,kind=Ingress,namespace=d,port=80,service=a"
 	for name, minimum := range map[string]float64{
 		"headgate_proxy_received_bytes_total": 10_000, "headgate_proxy_sent_bytes_total": 1000,
 		"headgate_proxy_request_duration_seconds": 4, "headgate_proxy_upstream_duration_seconds": 4,
@@ -319,7 +319,7 @@ func TestWebSocketMetrics(t *testing.T) {
 	_ = conns[2].Close()
 	awaitOpenWebSockets(0)
 	families := p.awaitRequestCount(4) // three WebSockets and the GET
-	const webSocketLabels = "host=a.test,ingress=d/one,kind=Ingress,method=GET,port=80,service=a,status=101"
+	const webSocketLabels = "host=a.test,ingress=d/one,kind=Ingress,method=GET,namespace=d,port=80,service=a,status=101"
 	if got := valuesByLabels(families[requestsTotalMetric])[webSocketLabels]; got != 3 {
 		t.Errorf("%v requests of status 101", got)
 	}

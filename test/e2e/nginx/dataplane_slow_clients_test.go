@@ -85,9 +85,9 @@ func TestSlowClientsAppearInMetrics(t *testing.T) {
 	}
 	// These are the clients that stall in the headers, in the body, and in the request line. Those that sent nothing are not counted.
 	want := map[string]float64{
-		"host=,ingress=,kind=,method=GET,port=,service=,status=408":                       clientsPerKind,
-		"host=a.test,ingress=d/one,kind=Ingress,method=POST,port=80,service=a,status=408": clientsPerKind,
-		"host=,ingress=,kind=,method=OTHER,port=,service=,status=408":                     clientsPerKind,
+		"host=,ingress=,kind=,method=GET,namespace=,port=,service=,status=408":                        clientsPerKind,
+		"host=a.test,ingress=d/one,kind=Ingress,method=POST,namespace=d,port=80,service=a,status=408": clientsPerKind,
+		"host=,ingress=,kind=,method=OTHER,namespace=,port=,service=,status=408":                      clientsPerKind,
 	}
 	p.eventually("the timed-out requests are counted", func() error {
 		got := valuesByLabels(p.metrics()[requestsTotalMetric])

@@ -113,7 +113,9 @@ var alertScenarios = map[string][]alertCase{
 		{"MostBackendsLost", `headgate_host_conditions{code="MostRoutesLost"} 1`},
 		{"MostBackendsLost", `headgate_host_conditions{code="MostEndpointsLost"} 1`},
 		{"MostBackendsLost", `headgate_host_conditions{code="NoEndpoints"} 1`},
-		{"RoutesFailing", `headgate_host_conditions{code="RouteFailing"} 1`},
+		// A route has one alert, however many hosts report it.
+		{"RoutesFailing", `headgate_route_failing{instance="a",ingress="shop/web"} 1; headgate_route_failing{instance="b",ingress="shop/web"} 1`},
+		{"RoutesFailing", `headgate_route_failing{instance="a",ingress="blog/web"} 1`},
 		{"PluginTaskFailing", `headgate_host_conditions{code="PluginTaskFailing"} 1`},
 		{"BuildsSlow", `headgate_host_conditions{code="BuildSlow"} 1`},
 		{"PermissionMissing", `headgate_host_conditions{code="PermissionMissing"} 1`},
@@ -170,6 +172,15 @@ func promtoolTest(name string, cases []alertCase) object {
 	}}
 }
 
+func runRuleTests(t *testing.T, tests ...object) {
+	t.Helper()
+	text, err := json.Marshal(object{"rule_files": []string{shippedFile(t, "alerts.yaml")}, "tests": tests})
+	product.Must(t, err)
+	file := filepath.Join(t.TempDir(), "tests.yaml")
+	product.Replace(t, file, string(text)) // JSON is valid YAML
+	promtool(t, "test", "rules", file)
+}
+
 func TestEachAlertFiresInItsSituation(t *testing.T) {
 	t.Parallel()
 	rules := shippedFile(t, "alerts.yaml")
@@ -180,11 +191,7 @@ func TestEachAlertFiresInItsSituation(t *testing.T) {
 		tests = append(tests, promtoolTest(name, cases))
 		all = append(all, cases...)
 	}
-	text, err := json.Marshal(object{"rule_files": []string{rules}, "tests": tests})
-	product.Must(t, err)
-	file := filepath.Join(t.TempDir(), "tests.yaml")
-	product.Replace(t, file, string(text)) // JSON is valid YAML
-	promtool(t, "test", "rules", file)
+	runRuleTests(t, tests...)
 	for _, m := range regexp.MustCompile(`alert: Headgate(\w+)`).FindAllStringSubmatch(product.Read(t, rules), -1) {
 		if !slices.ContainsFunc(all, func(s alertCase) bool { return s.alert == m[1] }) {
 			t.Errorf("Headgate%s has no test case", m[1])

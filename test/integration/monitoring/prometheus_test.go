@@ -160,13 +160,21 @@ func TestPrometheus(t *testing.T) {
 			if err := p.callAPI("rules", &response); err != nil {
 				return err
 			}
-			for _, r := range response.Groups[0].Rules {
-				if r.Health != "ok" {
-					return fmt.Errorf("%+v", r)
+			for _, group := range response.Groups {
+				for _, r := range group.Rules {
+					if r.Health != "ok" {
+						return fmt.Errorf("%+v", r)
+					}
 				}
 			}
 			return nil
 		})
+	})
+
+	t.Run("a team finds its traffic by namespace", func(t *testing.T) {
+		p.awaitData(t, `namespace:headgate_availability:ratio_rate5m{namespace="team"} < 1`,
+			`namespace:headgate_request_duration_seconds:p99_5m{namespace="team"}`,
+			`ALERTS{alertname="HeadgateRoutesFailing",namespace="team",kind="Ingress",ingress="team/shop"}`)
 	})
 
 	t.Run("the names and labels of ingress-nginx", func(t *testing.T) {
