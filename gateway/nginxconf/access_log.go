@@ -20,6 +20,16 @@ func (c conf) writeAccessLog(w *writer) {
 	w.lines("")
 }
 
+func (c conf) writeAccessLogSettings(w *writer) {
+	if !c.hasAccessLog {
+		return
+	}
+	w.lines("access_log = true,")
+	if c.http.LogFormat == "" && c.accessLogFormat == AccessLogJSON {
+		w.lines("logs_route = true,")
+	}
+}
+
 // declareUserAndRefusalVariables declares $headgate_user, the authenticated user, and $headgate_refusal, the reason why a policy has
 // rejected the request. The built-in formats log only a verified user, because many clients send an API key as the basic user name.
 // In a custom format, the variable stands for $remote_user, and keeps nginx's meaning unless a filter has verified the user.
@@ -89,6 +99,8 @@ func writeJSONFormat(w *writer) {
 		`    default $http_referer;`,
 		`    "~^(?<headgate_logged_page>[^?#]*)[?#]" $headgate_logged_page;`,
 		`}`,
+		`map "" $headgate_logged_namespace { default ""; }`,
+		`map "" $headgate_logged_route { default ""; }`,
 		`# HTTP/0.9 has no status: nginx writes 009, which is no number in JSON.`,
 		`map $status $headgate_logged_status { default $status; "~^0" 0; }`,
 		`log_format headgate escape=json '{"time":"$time_iso8601","requestID":"$headgate_request_id","remoteAddress":"$remote_addr",'`,
@@ -97,6 +109,7 @@ func writeJSONFormat(w *writer) {
 		`    '"host":"$host","path":"$headgate_logged_uri","status":$headgate_logged_status,"requestBytes":$request_length,`+
 			`"sentBytes":$bytes_sent,'`,
 		`    '"bodyBytes":$body_bytes_sent,"seconds":$request_time,"referer":"$headgate_logged_referer","userAgent":"$http_user_agent",'`,
+		`    '"namespace":"$headgate_logged_namespace","route":"$headgate_logged_route",'`,
 		`    '"upstream":"$headgate_upstream","upstreamAddress":"$upstream_addr","upstreamStatus":"$upstream_status",'`,
 		`    '"upstreamSeconds":"$upstream_response_time","upstreamBytes":"$upstream_response_length"}';`,
 	)

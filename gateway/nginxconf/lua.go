@@ -67,9 +67,7 @@ func (c conf) writeLuaSettings(w *writer, generation name) {
 		w.lines("metrics = true,")
 	}
 	c.writeTracingSettings(w)
-	if c.hasAccessLog {
-		w.lines("access_log = true,")
-	}
+	c.writeAccessLogSettings(w)
 	if c.settings.HSTS.Enabled {
 		w.lines("hsts = true,")
 	}

@@ -241,9 +241,9 @@ local function add_modify_methods(request, deps)
             or deps.bodies:reserve(self.host.name, length, route.maxBody, route.profile, route)
     end
 
-    -- Count the request under another backend in the metrics, for example a canary. backend.source identifies its Kubernetes object.
+    -- Count the request under another backend in the metrics and the log, for example a canary. backend.source identifies its object.
     function request:count_as(backend)
-        if deps.config.metrics then
+        if deps.config.metrics or deps.config.logs_route then
             backend.label = backend.label or metrics_label(self.host.name, backend.source)
             deps.handover.set_label(backend.label)
         end

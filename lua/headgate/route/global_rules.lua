@@ -10,6 +10,7 @@
 --   report           reports a regex that does not compile
 --   restart_regexes  resets the request's time budget for regexes
 --   rules            rules:get("global", stamp) returns the result of build(), or nil before the first push
+--   failure_reason   function() returns why the current response is an error, or ""
 --   router           finds the host and the route of a request. This router keeps route.source, which the default router drops.
 local address_list = require "headgate.http.address_list"
 local explain = require "headgate.route.explain"
@@ -181,6 +182,13 @@ end
 --- The filters of a route run after the returned function.
 function _M.header_filter(deps)
     local ngx, get = deps.ngx, deps.get
+    -- For the errors of nginx and of backends, $headgate_reason is set only in the log phase.
+    local function get_with_reason(name)
+        if name == "headgate_reason" then
+            return deps.failure_reason()
+        end
+        return get(name)
+    end
     return function()
         local rules = deps.rules:get("global", deps.state:stamp())
         if not rules then
@@ -196,7 +204,7 @@ function _M.header_filter(deps)
             end
         end
         for _, header in ipairs(rules.headers_to_set) do
-            local value = header.expand_value(get)
+            local value = header.expand_value(get_with_reason)
             ngx.header[header.name] = value ~= "" and value or nil
             hsts.on_replace(ngx, header.name)
         end

@@ -2,12 +2,17 @@
 -- memory address. An nginx variable costs ten times as much, because each phase looks up its name and copies its value into a string.
 local ffi = require "ffi"
 
+local object_of = require("headgate.telemetry.series_label").object_of
+
 local cast, tonumber = ffi.cast, tonumber
 local ADDRESS = ffi.typeof("uintptr_t")
 
 local _M = {}
 
---- @treturn table with these functions, which all apply to the current request:
+--- @tparam table deps
+--   get_request
+--   set_log_variable  optional; function(name, value) sets an nginx variable, so that the access log names the same route as the metrics
+-- @treturn table with these functions, which all apply to the current request:
 --   place()                       returns the request's memory address as a number, which other modules also use as a table key
 --   set_upstream(id), upstream()  store and read the ID of the chosen upstream
 --   set_label(label), label()     store and read the route's label for metrics
@@ -24,10 +29,20 @@ function _M.new(deps)
         return key
     end
 
+    local set_log_variable = deps.set_log_variable
+    local function set_label(label)
+        labels[request_key()] = label
+        if set_log_variable then
+            local namespace, object = object_of(label)
+            set_log_variable("headgate_logged_namespace", namespace)
+            set_log_variable("headgate_logged_route", object)
+        end
+    end
+
     return {
         place = request_key,
         set_upstream = function(upstream) upstreams[request_key()] = upstream end,
-        set_label = function(label) labels[request_key()] = label end,
+        set_label = set_label,
         upstream = function() return upstreams[request_key()] end,
         label = function() return labels[request_key()] end,
         -- On a Gateway API route, a streamed response gets a longer idle timeout. `kind` says which responses count as streams:

@@ -58,7 +58,8 @@ function _M.new(context, deps)
     local hsts = context.config.hsts
     local state = context.state
     local router = context.router
-    local set_label = context.metrics and context.handover.set_label
+    local logs_route = context.config.logs_route and not context.explain
+    local set_label = (context.metrics or logs_route) and context.handover.set_label
     local send_error = context.responses.send_error
     local redirect_to_https = context.responses.redirect_to_https
     local forward = deps.backend.forward

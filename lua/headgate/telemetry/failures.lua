@@ -237,6 +237,16 @@ function _M.new(deps)
         return reason
     end
 
+    --- Return the reason as far as it is known when the response headers are sent, or "". Nothing is recorded, because the end of the
+    -- request may reveal more.
+    function self.reason_so_far(status)
+        local recorded = get("headgate_reason") or ""
+        if recorded ~= "" or status < 400 then
+            return recorded
+        end
+        return infer_reason(status, last_try(get)) or ""
+    end
+
     --- Call this at the end of every request that may have failed.
     -- @tparam boolean|nil has_reason true if a reason is known to have been recorded
     -- @treturn string|nil the reason; nil if the request has succeeded

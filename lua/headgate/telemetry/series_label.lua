@@ -45,6 +45,15 @@ function _M.owner_of(label)
     return namespace, is_in_other_namespace and service or namespace .. "/" .. service
 end
 
+--- Return the namespace of a route's object, and the object as "namespace/name". Both are "" if the label has none.
+-- This may run for each request, so it uses no pattern, which LuaJIT cannot compile.
+function _M.object_of(label)
+    local first = find(label, "\n", 1, true) + 1
+    local object = label:sub(first, find(label, "\n", first, true) - 1)
+    local slash = find(object, "/", 1, true) or 1
+    return object:sub(1, slash - 1), object
+end
+
 function _M.upstream_of(label)
     if label:sub(1, #_M.UPSTREAM_LABEL_PREFIX) == _M.UPSTREAM_LABEL_PREFIX then
         return label:sub(#_M.UPSTREAM_LABEL_PREFIX + 1)

@@ -73,7 +73,7 @@ local variables = variable.open({
     allocate = request_fields.allocate,
 })
 local get_variable = variables.get
-local request_handover = handover.new({ get_request = base.get_request })
+local request_handover = handover.new({ get_request = base.get_request, set_log_variable = config.logs_route and variables.set })
 local headers = header_list.new({ get_request = base.get_request, nginx = ffi.C })
 
 --- The local variable avoids a tail call, which LuaJIT cannot compile.

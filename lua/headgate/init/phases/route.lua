@@ -68,6 +68,7 @@ local global_rule_deps = {
     ngx = ngx, get = get_variable, re = re, config = config, state = state, report = worker_report,
     restart_regexes = regex_budget.restart,
     rules = state:kind("setting", global_rules.build), router = detailed_router,
+    failure_reason = function() return telemetry.failures.reason_so_far(response_status()) end,
 }
 _M.set_headers = global_rules.header_filter(global_rule_deps)
 
