@@ -335,7 +335,9 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}")
 	// A canary Ingress takes a share of the main Ingress's requests. If it has a check, it gets them only if the main Ingress has that too.
 	w.putIngress("a/main", "/", "fast")
-	w.putIngress("a/canary", "/", "check", "canary: 'true'", "canary-weight: '50'")
+	w.Spec("Service a/next", "ports: [{port: 80}]")
+	w.putWithPolicies("Ingress a/canary", "check", "ingressClassName: headgate, rules: [{host: x.example, http: {paths: [{path: /, "+
+		"pathType: Prefix, backend: {service: {name: next, port: {number: 80}}}}]}}]", "canary: 'true'", "canary-weight: '50'")
 	w.expectRoutes("/ breaker:a/fast")
 	w.expectProblems("the canary gets no requests")
 	w.putIngress("a/main", "/", "check")

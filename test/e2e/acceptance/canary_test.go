@@ -109,6 +109,18 @@ func TestCanaries(t *testing.T) {
 				"service=new status=200"] >= 50 // the requests that expectTrafficSplit has sent to b.test
 		})
 	})
+	g.subtest("a path with the same Service on both Ingresses has no canary", func(t *testing.T) {
+		g.apply(join(services, mainIngress("same"), canaryIngress("same", "main", "canary-weight", "100"),
+			mainIngress("pin"), canaryIngress("pin", "main", "canary-by-header", "X"), canaryIngress("pin", "new", "canary-weight", "100")))
+		g.expectTrafficSplit("same", map[string]int{"main": 100})
+		g.await("the requests are counted for the main Ingress", func() bool {
+			_, series := scrape(t, metricsAddress)
+			return series["headgate_proxy_requests_total host=same.test ingress=default/same kind=Ingress method=GET namespace=default port=80 "+
+				"service=main status=200"] >= 50
+		})
+		g.expectResponse("http://pin.test/", "200 new")
+		g.expectResponse("http://pin.test/", "200 main", "X: always")
+	})
 	g.subtest("K06 a canary that cannot be used costs only itself", func(*testing.T) {
 		// The canary of "alone" has no main Ingress. The others have a Service without endpoints, a missing Service, and an invalid regex.
 		g.apply(join(services, canaryIngress("alone", "new", "canary-weight", "100"),

@@ -138,9 +138,25 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.Version.Key())))
 		}
 	}
-	if len(canaryFilter.List) > 0 {
+	// Flagger copies the whole Ingress, and replaces only the Service under test. The requests of the other paths must not count as the
+	// canary's. Beside a real canary, one that leads to the main Service stays, because it takes requests away from the real one.
+	leadsElsewhere := func(c canary.Canary) bool { return c.Upstream.Plain() != ib.plainUpstreamOf(main) }
+	if slices.ContainsFunc(canaryFilter.List, leadsElsewhere) {
 		route.Filters = append(route.Filters, canaryFilter)
 	}
+}
+
+// plainUpstreamOf returns "" if the path's Service or port does not exist.
+func (ib *ingressBuild) plainUpstreamOf(c *candidate) model.UpstreamID {
+	service := ib.Inputs.Services[snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: c.Path.Backend.Service}]
+	if service == nil {
+		return ""
+	}
+	port, why := upstream.FindServiceOrTargetPort(service, c.Path.Backend)
+	if why != "" {
+		return ""
+	}
+	return upstream.Ref{Service: service.Key, Port: port}.ID()
 }
 
 // checkCanaryAccessControl returns false, and reports a problem, if the canary c must not be used.
