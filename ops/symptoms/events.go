@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"headgate/gateway/compose"
 	"headgate/gateway/failure"
@@ -58,8 +59,9 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 		// Cause identifies the Event. Message cannot, because its numbers keep changing.
 		events = append(events, kubestatus.TrafficEvent{
 			Object: object, Reason: "RequestsFailing", Cause: string(summary.Reason) + " " + summary.Service, LowPriority: isMinor,
-			Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s",
-				summary.Failed, summary.Requests, summary.Reason, diagnosis),
+			// The message states its time, because it is not rewritten for ten minutes.
+			Message: fmt.Sprintf("%d of %d requests failed in the half minute up to %s UTC (%s): %s",
+				summary.Failed, summary.Requests, summary.Last.UTC().Format(time.TimeOnly), summary.Reason, diagnosis),
 		})
 	}
 	// Ignored objects need no report in two cases:

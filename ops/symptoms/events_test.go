@@ -3,6 +3,7 @@ package symptoms
 import (
 	"strings"
 	"testing"
+	"time"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -25,6 +26,7 @@ func shopFailures(reason failure.Reason, service string, failedRequests, totalRe
 	list := fixedFailures{{
 		Host: "shop.test", Kind: "Ingress", Object: "shop/web", Service: service, Port: "80",
 		Reason: reason, Failed: failedRequests, Recent: failedRequests, Requests: totalRequests,
+		Last: time.Date(2027, 1, 5, 15, 3, 10, 0, time.FixedZone("CET", 3600)),
 	}}
 	failure.Rank(list)
 	return list
@@ -42,7 +44,7 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 		want     string
 	}{
 		"an outage":    {shopFailures("endpoint-timeout", "web", 9, 10), "(Service shop/web, port 80)"},
-		"a rate limit": {shopFailures("rate-limited", "web", 9, 10), "9 of 10 requests"},
+		"a rate limit": {shopFailures("rate-limited", "web", 9, 10), "9 of 10 requests failed in the half minute up to 14:03:10 UTC"},
 		// For a Service in the same namespace, the message says "… in time (Service shop/web, port 80)". Here, it must stop after "in time".
 		"another namespace": {shopFailures("endpoint-timeout", "private/web", 9, 10), "in time. "},
 		"a single failure":  {shopFailures("endpoint-timeout", "web", 1, 1), ""},
