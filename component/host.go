@@ -80,8 +80,10 @@ type Cluster struct {
 	// Client returns nil until the daemon has a connection.
 	Client func() kubernetes.Interface
 	// Lookup reads a Secret or ConfigMap that is not watched.
-	Lookup     func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
-	APIServers func() []netip.Addr
+	Lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
+	// ForbidsSecrets reports whether headgate lacks the grant for the Secrets of a namespace.
+	ForbidsSecrets func(ctx context.Context, namespace string) bool
+	APIServers     func() []netip.Addr
 	// Credentials returns the credentials for health checks of the API servers.
 	Credentials func() vipclient.ClusterCredentials
 }

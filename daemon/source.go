@@ -163,7 +163,7 @@ func newClusterSource(c config.Config, version string, programmedChecker *progra
 		secrets:               watcher,
 		configMaps:            watcher.ConfigMaps(),
 		cluster: &component.Cluster{
-			Client: watcher.Client, Lookup: watcher.Lookup, APIServers: watcher.APIServers,
+			Client: watcher.Client, Lookup: watcher.Lookup, ForbidsSecrets: watcher.ForbidsSecrets, APIServers: watcher.APIServers,
 			Credentials: func() vipclient.ClusterCredentials {
 				return vipclient.ClusterCredentials(watcher.HealthCheckCredentials())
 			},

@@ -58,6 +58,8 @@ func configOf(h *component.Host) Config {
 		Proxy:      h.Validator,
 		Lookup:     h.Cluster.Lookup,
 		Log:        h.Log.With("component", "webhook"),
+
+		ForbidsSecrets: h.Cluster.ForbidsSecrets,
 		Addresses: func() (own, apiServers []netip.Addr) {
 			own, _ = assemble.OwnAddresses() // the reconcile loop reports this error
 			return own, h.Cluster.APIServers()

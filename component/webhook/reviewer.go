@@ -83,6 +83,7 @@ func (r *reviewer) rebuild(ctx context.Context, p *Pass) {
 		r.options = p.Options
 		r.validator = admission.New(admission.Config{
 			Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: r.config.Proxy, Lookup: r.config.Lookup,
+			ForbidsSecrets: r.config.ForbidsSecrets,
 		})
 	}
 	r.state.OwnAddresses, r.state.APIServers = r.config.Addresses()

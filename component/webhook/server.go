@@ -53,6 +53,8 @@ type Config struct {
 	Proxy  admission.Proxy
 	Lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
 	Log    *slog.Logger
+	// ForbidsSecrets reports whether headgate lacks the grant for the Secrets of a namespace.
+	ForbidsSecrets func(ctx context.Context, namespace string) bool
 }
 
 // Server handles the API server's admission requests.

@@ -60,6 +60,8 @@ type Config struct {
 	// Lookup fetches a Secret or ConfigMap, and returns nil if it does not exist. It is needed because some of these objects are only
 	// watched once a served object references them. Leave it nil if the snapshots contain all Secrets and ConfigMaps.
 	Lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
+	// ForbidsSecrets reports whether the API server denies headgate the Secrets of a namespace. It may be nil.
+	ForbidsSecrets func(ctx context.Context, namespace string) bool
 }
 
 // State is the current state of the cluster and the host, against which a change is validated.
@@ -198,7 +200,7 @@ func (v *Validator) trialBuild(
 			v.builder.RejectProfileOfChanges(name, reason)
 		}
 	}
-	return result, verdict
+	return v.explainMissingGrant(ctx, result, objects.SecretGrants, key.Namespace), verdict
 }
 
 // copyWithFreshUID returns a copy of the object with a fresh UID, so that the Builder treats it as new and rebuilds its hosts.

@@ -40,3 +40,15 @@ func (s *Source) Lookup(ctx context.Context, kind string, key snapshot.Key) snap
 	maps.DeleteFunc(secret.Data, func(key string, value []byte) bool { return !isNeededSecretEntry(key, value) })
 	return secret
 }
+
+// ForbidsSecrets reports whether the API server denies access to the Secrets of a namespace. It is false if there is no answer.
+func (s *Source) ForbidsSecrets(ctx context.Context, namespace string) bool {
+	client := s.Client()
+	if client == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(withoutFaultReporting(ctx), lookupTimeout)
+	defer cancel()
+	allowed, err := MayAccessSecrets(ctx, client.AuthorizationV1(), snapshot.Key{Namespace: namespace}, "watch", "list")
+	return err == nil && !allowed
+}

@@ -118,6 +118,9 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	if h := source.Health(); len(h.Forbidden) > 0 || !awaitCurrentSnapshot(t, source).SecretGrants.Forbids(bank) {
 		t.Errorf("the connection must be healthy, and %s forbidden: %+v", bank, h)
 	}
+	if !source.ForbidsSecrets(t.Context(), bank) || source.ForbidsSecrets(t.Context(), shop) {
+		t.Errorf("the webhook must learn that %s is granted, and that %s is not", shop, bank)
+	}
 	restarted, _ := startSource(t, watchConfig)
 	product.Must(t, grantedSecrets(awaitCurrentSnapshot(t, restarted))) // even the first snapshot must be complete
 
