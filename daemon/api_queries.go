@@ -96,6 +96,8 @@ func (srv *apiServer) getPeers(ctx context.Context, in peersInput) (luapush.Upst
 	if errors.Is(err, backends.ErrUnknown) {
 		return view, withStatus(http.StatusNotFound, err)
 	}
+	loopStatus := srv.syncer.loop.Status()
+	backends.NamePods(view, loopStatus.Result, loopStatus.Objects)
 	return view, withStatus(http.StatusBadGateway, err)
 }
 

@@ -10,6 +10,7 @@ import (
 	"headgate/api/admin"
 	"headgate/gateway/compose"
 	"headgate/gateway/failure"
+	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/internal/health"
 	"headgate/internal/tick"
@@ -129,6 +130,7 @@ func (v endpointViews) View(ctx context.Context, upstream string) (luapush.Upstr
 	view, err := v.proxy.View(ctx, upstream)
 	for i := range view.Peers {
 		view.Peers[i].LastError = v.meter.LastError(view.Peers[i].Address)
+		view.Peers[i].LatencyMs = v.meter.LatencyMs(model.UpstreamID(upstream), view.Peers[i].Address)
 	}
 	return view, err
 }

@@ -31,6 +31,8 @@ type Upstream struct {
 	Ejected  int    `json:"ejected"`
 	InFlight int    `json:"inFlight"`
 	Panic    bool   `json:"panic"` // too few peers are usable, so the proxy also uses failed ones
+	// InFlightUnknown is true if the proxy does not count the requests in flight, or has not reported the upstream. InFlight is then 0.
+	InFlightUnknown bool `json:"inFlightUnknown,omitempty"`
 	// FailureReason is the most frequent fault of the last half minute, if there was any.
 	FailureReason failure.Reason `json:"failureReason,omitempty"`
 	// Clusters is missing unless several clusters may serve the upstream.
@@ -72,9 +74,10 @@ func ListAll(ctx context.Context, proxy Proxy, configured []*model.Upstream) (Li
 	out := List{Revision: overview.Revision, Upstreams: []Upstream{}}
 	for _, u := range configured {
 		summary := summarize(u)
-		live := liveByName[summary.Upstream]
+		live, isReported := liveByName[summary.Upstream]
 		summary.Ejected = live.Ejected
 		summary.InFlight = live.InFlight
+		summary.InFlightUnknown = live.InFlightUnknown || !isReported
 		summary.Panic = live.Panic
 		summary.FailureReason = live.FailureReason
 		out.Upstreams = append(out.Upstreams, summary)

@@ -64,9 +64,9 @@ func TestListAllAndPeersOf(t *testing.T) {
 	// The counts Peers, Draining and Down come from configuredUpstreams. Ejected, InFlight and Panic come from the proxy's overview. The proxy
 	// still knows "gone/x/1", but that upstream is not configured, so it must not be listed.
 	want := List{Revision: 5, Upstreams: []Upstream{
-		{Upstream: "blog/web/80"},
+		{Upstream: "blog/web/80", InFlightUnknown: true},
 		{Upstream: "shop/web/80", Peers: 2, Draining: 1, Down: 1, Ejected: 1, InFlight: 3, Panic: true},
-		{Upstream: "shop/web/80#0a1b", Peers: 1}, {Upstream: "shop/web2/80", Peers: 1, Down: 1},
+		{Upstream: "shop/web/80#0a1b", Peers: 1, InFlightUnknown: true}, {Upstream: "shop/web2/80", Peers: 1, Down: 1, InFlightUnknown: true},
 	}}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("(-want +got):\n%s", d)

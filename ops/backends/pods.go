@@ -136,6 +136,28 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 	return service, pods, nil
 }
 
+// NamePods fills in the names of the pods behind the peers of view.
+func NamePods(view luapush.UpstreamPeers, built *compose.Result, objects *snapshot.Snapshot) {
+	if built == nil || objects == nil {
+		return
+	}
+	u := built.Model.UpstreamNamed(model.UpstreamID(view.Upstream))
+	if u == nil {
+		return
+	}
+	for _, cluster := range splitByCluster(u, objects) {
+		names := map[string]string{}
+		for _, pod := range podsOfPeers(cluster.upstream, view, cluster.endpoints(claim.ServiceOf(u.ID))) {
+			names[pod.Address] = pod.Name
+		}
+		for i, peer := range view.Peers {
+			if peer.Cluster == cluster.name {
+				view.Peers[i].Pod = names[peer.Address]
+			}
+		}
+	}
+}
+
 func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot.Endpoint) []Pod {
 	liveByAddress := map[string]*luapush.PeerView{}
 	for i := range view.Peers {

@@ -1418,6 +1418,8 @@ export interface HealthCondition {
   message: string;
   remedy: string;
   failureReason?: string;
+  route?: string;
+  routeKind?: string;
   service?: string;
   servicePort?: string;
   problemId?: string;
@@ -1468,9 +1470,12 @@ export interface LuapushPeerView {
   ejections: number;
   failures: number;
   inFlight: number;
+  inFlightUnknown?: boolean;
   share: number;
   ewmaMs: number;
   lastError?: FailureEndpointError;
+  latencyMs?: number;
+  pod?: string;
 }
 
 export interface LuapushUpstreamPeers {
@@ -1660,6 +1665,7 @@ export interface PeersUpstream {
   ejected: number;
   inFlight: number;
   panic: boolean;
+  inFlightUnknown?: boolean;
   failureReason?: string;
   clusters?: LuapushClusterShare[];
 }

@@ -1,6 +1,7 @@
 package text
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -19,7 +20,8 @@ func Upstreams(w io.Writer, l backends.List) error {
 	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintln(table, "SERVICE PORT\tENDPOINTS\tDRAINING\tDOWN\tEJECTED\tIN FLIGHT\tNOTE")
 	for _, u := range l.Upstreams {
-		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%d\t%d\t%s\n", u.Upstream, u.Peers, u.Draining, u.Down, u.Ejected, u.InFlight, upstreamNote(u))
+		inFlight := ifElse(u.InFlightUnknown, "-", fmt.Sprint(u.InFlight))
+		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%d\t%s\t%s\n", u.Upstream, u.Peers, u.Draining, u.Down, u.Ejected, inFlight, upstreamNote(u))
 	}
 	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the Service ports: %w", err)
@@ -59,19 +61,32 @@ func Endpoints(w io.Writer, u luapush.UpstreamPeers) error {
 		fmt.Fprintln(w, "clusters:", formatClusterShares(u.Clusters))
 	}
 	if len(u.Peers) > 0 {
-		fmt.Fprintln(table, "ADDRESS\tWEIGHT\tSTATE\tIN FLIGHT\tFAILURES\tSHARE\tLAST ERROR")
+		fmt.Fprintln(table, "ADDRESS\tPOD\tWEIGHT\tSTATE\tIN FLIGHT\tLATENCY\tFAILURES\tSHARE\tLAST ERROR")
 	}
 	for _, p := range u.Peers {
 		address := addressInCluster(p.Address, p.Cluster)
 		// An ejection resets the number of failures, so show "-" instead of a misleading 0.
 		failures := ifElse(p.EjectedMs > 0 && p.Failures == 0, "-", fmt.Sprint(p.Failures))
-		fmt.Fprintf(table, "%s\t%d\t%s\t%d\t%s\t%.0f%%\t%s\n",
-			address, p.Weight, peerState(p), p.InFlight, failures, 100*p.Share, formatLastError(p.LastError))
+		inFlight := ifElse(p.InFlightUnknown, "-", fmt.Sprint(p.InFlight))
+		fmt.Fprintf(table, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%.0f%%\t%s\n",
+			address, cmp.Or(p.Pod, "-"), p.Weight, peerState(p), inFlight, formatMeanLatency(p.LatencyMs), failures, 100*p.Share,
+			formatLastError(p.LastError))
 	}
 	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the endpoints: %w", err)
 	}
 	return nil
+}
+
+// nginx measures whole milliseconds, so the mean of a fast pod may be 0.
+func formatMeanLatency(ms *float64) string {
+	switch {
+	case ms == nil:
+		return "-"
+	case *ms < 1:
+		return "<1ms"
+	}
+	return (time.Duration(*ms) * time.Millisecond).String()
 }
 
 func upstreamState(u luapush.UpstreamPeers) string {

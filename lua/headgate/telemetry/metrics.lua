@@ -57,12 +57,14 @@ local OTHER_METHOD = #series_store.METHODS
 --   peers: provides the counters of upstreams, or nil
 --   exists: function(label), reports whether the route or upstream is still configured
 --   traffic: gets a copy of the flushed counts, and sends it to the daemon for the dashboard (traffic.lua); may be nil
+--   on_retries: function(upstream_id, count), gets the retries since the last flush; may be nil
 function _M.new(deps)
     return setmetatable({
         dict = deps.dict, get = deps.get, get_integer = deps.numbers.get_integer, get_seconds = deps.numbers.get_seconds,
         is_set = deps.numbers.is_non_empty, handover = deps.handover, now = deps.now, age = deps.age,
         bytes_sent = deps.fields.bytes_sent, response_time = deps.fields.response_time,
         yield = deps.yield, block = deps.block, peers = deps.peers, exists = deps.exists, traffic = deps.traffic,
+        on_retries = deps.on_retries,
         entries = {},
         entry_pool = {},
         dirty_entries = {}, dirty_count = 0,
@@ -252,6 +254,9 @@ local function collect_upstream_counters(self)
             entry[slot] = (entry[slot] or 0) + (counts[name] or 0)
         end
         mark_dirty(self, entry)
+        if counts.retries and self.on_retries then
+            self.on_retries(upstream_id, counts.retries)
+        end
     end)
 end
 

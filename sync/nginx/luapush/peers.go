@@ -37,12 +37,18 @@ type PeerView struct {
 	Ejections int   `json:"ejections"`
 	Failures  int   `json:"failures"` // number of consecutive failures
 	InFlight  int   `json:"inFlight"`
+	// InFlightUnknown is true if the proxy does not count the requests in flight to this upstream. InFlight is then 0.
+	InFlightUnknown bool `json:"inFlightUnknown,omitempty"`
 	// Share is the fraction of its normal traffic that the endpoint gets: 1, or less during slow start.
 	Share float64 `json:"share"`
 	// EWMAMs is the exponentially weighted moving average of the response time, or 0 if the balancing algorithm does not track it.
 	EWMAMs float64 `json:"ewmaMs"`
 	// LastError is the newest failure of the last five minutes. The proxy does not report it; the daemon fills it in afterwards.
 	LastError *failure.EndpointError `json:"lastError,omitempty"`
+	// LatencyMs is the mean time until the response headers, in a sample of the last one to two minutes. The daemon fills it in.
+	LatencyMs *float64 `json:"latencyMs,omitempty"`
+	// Pod is the name of the pod that has the address, if there is one. The daemon fills it in.
+	Pod string `json:"pod,omitempty"`
 }
 
 // UnmarshalJSON accepts {} for the list of peers, because Lua's JSON encoder writes an empty list that way.
@@ -60,10 +66,16 @@ func (u *UpstreamPeers) UnmarshalJSON(b []byte) error {
 	return err
 }
 
+// notReported marks a count that the proxy has left out, because it does not keep it.
+const notReported = -1
+
 func (p *PeerView) UnmarshalJSON(b []byte) error {
 	type plain PeerView
-	v := plain{Share: 1}
+	v := plain{Share: 1, InFlight: notReported}
 	err := json.Unmarshal(b, &v)
+	if v.InFlight == notReported {
+		v.InFlight, v.InFlightUnknown = 0, true
+	}
 	*p = PeerView(v)
 	return err
 }
@@ -85,6 +97,19 @@ type UpstreamSummary struct {
 	// FailureReason is the most frequent reason why requests to the upstream have failed in the last 30 seconds. The proxy does not report it;
 	// the daemon fills it in afterwards.
 	FailureReason failure.Reason `json:"failureReason,omitempty"`
+	// InFlightUnknown is true if the proxy does not count the requests in flight. InFlight is then 0.
+	InFlightUnknown bool `json:"inFlightUnknown,omitempty"`
+}
+
+func (u *UpstreamSummary) UnmarshalJSON(b []byte) error {
+	type plain UpstreamSummary
+	v := plain{InFlight: notReported}
+	err := json.Unmarshal(b, &v)
+	if v.InFlight == notReported {
+		v.InFlight, v.InFlightUnknown = 0, true
+	}
+	*u = UpstreamSummary(v)
+	return err
 }
 
 func (o *Overview) UnmarshalJSON(b []byte) error {

@@ -31,7 +31,7 @@ func TestView(t *testing.T) {
 		Peers: []PeerView{
 			{Address: "10.0.0.1:80", Weight: 1, EjectedMs: 4200, Ejections: 3, Failures: 5, InFlight: 1, Share: 1, EWMAMs: 1.5},
 			{Address: "[2001:db8::1]:80", Weight: 2, Draining: true, Down: true, Share: 0.25},
-			{Address: "10.0.0.3:80", Weight: 1, Share: 1},
+			{Address: "10.0.0.3:80", Weight: 1, Share: 1, InFlightUnknown: true},
 		},
 	}
 	if d := cmp.Diff(want, got); d != "" {

@@ -71,7 +71,8 @@ type Meter struct {
 	measuringSince  time.Time
 	pollErr         error
 
-	failures failureHistory
+	failures  failureHistory
+	upstreams upstreamHistory
 }
 
 func (m *Meter) advanceWindow(now time.Time) {

@@ -17,7 +17,7 @@ type Config struct {
 	// FetchReport returns the request counts that the nginx workers have reported since the last call. Its error is shown as
 	// Traffic.Unavailable.
 	FetchReport func(context.Context) ([]byte, error)
-	// FetchFailures returns the workers' reports of failed requests. It may be nil.
+	// FetchFailures returns the workers' reports of failed requests and about upstreams. It may be nil.
 	FetchFailures func(context.Context) ([]byte, error)
 	// File stores the statistics of the last hour across a restart of the daemon.
 	File string
@@ -37,13 +37,14 @@ func (m *Meter) Run(ctx context.Context, c Config) error {
 		case <-tick.After(readInterval):
 		}
 		report, err := c.FetchReport(ctx)
-		var failures []failureGroup
+		var lines []byte
 		if len(report) > 0 && c.FetchFailures != nil { // without requests there are no failures, so an idle host saves the call
-			lines, _ := c.FetchFailures(ctx) // After an error, the failures are counted without their reasons.
-			failures = decodeFailures(lines)
+			lines, _ = c.FetchFailures(ctx) // After an error, the failures are counted without their reasons.
 		}
+		failures := decodeFailures(lines)
 		now := time.Now()
 		m.addFailures(now, failures)
+		m.addUpstreamReports(now, lines)
 		if err != nil {
 			m.recordFetchError(now, err)
 		} else {

@@ -21,6 +21,7 @@ local gateway_hosts = require "headgate.route.matching.hosts"
 local traceparent = require "headgate.telemetry.traceparent"
 local tracing = require "headgate.telemetry.tracing"
 local traffic = require "headgate.telemetry.traffic"
+local upstream_report = require "headgate.telemetry.upstream_report"
 
 local ngx = ngx
 local config_dict = core.dict
@@ -89,6 +90,10 @@ local function block_for_a_millisecond()
     ngx.update_time() -- the keys of a shared dict expire by nginx's cached clock
 end
 
+local upstream_reports = config.metrics and upstream_report.new({
+    dict = ngx.shared.headgate_failures, variables = variables, encode = cjson.encode, now = ngx.now,
+})
+
 local request_metrics = metrics.new({
     dict = ngx.shared.headgate_metrics, get = get_variable, now = ngx.now,
     numbers = variables,
@@ -97,6 +102,7 @@ local request_metrics = metrics.new({
     exists = is_label_in_use,
     handover = handover, peers = peer_registry,
     traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
+    on_retries = upstream_reports and upstream_reports.add_retries,
     yield = yield, block = block_for_a_millisecond,
 })
 
@@ -134,6 +140,7 @@ return {
     metrics = request_metrics,
     failures = failure_tracker,
     failure_reports = failure_reports,
+    upstream_reports = upstream_reports,
     trace_ids = trace_ids,
     tracer = tracer,
 }

@@ -31,6 +31,7 @@ local response_cache = balancing.cache
 local spare_try = balancing.spare_try
 local metrics = telemetry.metrics
 local failures = telemetry.failures
+local observe_upstream = config.metrics and telemetry.upstream_reports.observe
 local tracer = telemetry.tracer
 local body_space = filtering.bodies
 local filters = filtering.filters
@@ -76,6 +77,9 @@ function _M.log(has_filter_failure)
     local status = response_status()
     if upstream_id then
         peer_registry:finished(upstream_id, status, get_variable)
+        if observe_upstream then
+            observe_upstream(upstream_id)
+        end
     end
     local reason
     -- Look for a failure reason only if the request may have failed. Even a 200 has failed if its response was cut short.

@@ -112,6 +112,7 @@ local function on_timer(is_exiting)
     -- reports must be there by then.
     if telemetry.failure_reports then
         telemetry.failure_reports.flush()
+        telemetry.upstream_reports.flush()
     end
     local has_swept = metrics:tick(is_exiting)
     core.stores:flush()
