@@ -41,6 +41,9 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 			queryCtx, cancel := context.WithTimeout(ctx, trafficEventInterval)
 			failingPods := symptoms.FailingPodEvents(queryCtx, rp.telemetry.plane.control, loopStatus.Result, loopStatus.Objects)
 			cancel()
+			if rp.symptoms.hasWidespreadRetries() {
+				symptoms.DoubtFailingPods(failingPods)
+			}
 			rp.inputs.source.reportTraffic(ctx, failingPods)
 			rp.inputs.source.reportTraffic(ctx, rp.unserved(loopStatus.Result, loopStatus.Objects).Events(time.Now()))
 		}

@@ -31,6 +31,8 @@ type symptomState struct {
 	acceptUntil     time.Time // Losses are dismissed until this time.
 	inventory       symptoms.Inventory
 	countedBuild    *compose.Result // the build that inventory describes
+	retryDetector   symptoms.RetryDetector
+	manyRetries     health.List
 	failingRoutes   health.List
 	failingRoutesAt time.Time
 }
@@ -55,6 +57,7 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 		s.failingRoutesAt = now
 		meter := &rp.telemetry.traffic
 		s.failingRoutes = symptoms.FailingRoutes(meter.Failing(maxFailingRoutes), meter.Failures(), rp.whyClosed)
+		s.manyRetries = s.retryDetector.Observe(now, meter.Retries(symptoms.MinRetriedServices))
 	}
 	if now.Before(s.acceptUntil) {
 		s.lossDetector.Accept()
@@ -72,12 +75,18 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 	if hasBuild {
 		unpublished = symptoms.UnpublishedAddress(rp.env.active.Load().config, loopStatus.Result, loopStatus.Objects)
 	}
-	return slices.Concat(lossConditions, s.failingRoutes, slowBuilds, unpublished)
+	return slices.Concat(lossConditions, s.failingRoutes, s.manyRetries, slowBuilds, unpublished)
 }
 
 // The file is in the runtime folder, so that a slow disk cannot block the status.
 func (rp *reporter) lossFile() string {
 	return filepath.Join(rp.env.config.RuntimeDir, "admin", "losses.json")
+}
+
+func (s *symptomState) hasWidespreadRetries() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.retryDetector.IsWidespread()
 }
 
 func (s *symptomState) dismissLosses(gracePeriod time.Duration) bool {

@@ -79,6 +79,11 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "More than 5 % of the requests fail. Run headgate top."}
+      - alert: HeadgateManyRetries
+        expr: headgate_host_conditions{code="ManyRetries"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} retries the requests of many Services, and may lose packets. If another host is healthy, run headgate drain and compare."}
       - alert: HeadgateWorkerHung
         expr: headgate_host_conditions{code="WorkerHung"} > 0
         for: 1m

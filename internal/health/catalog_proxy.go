@@ -7,6 +7,7 @@ const (
 	WorkerHung       Code = "WorkerHung"
 	WorkerErrors     Code = "WorkerErrors"
 	WorkerCrashed    Code = "WorkerCrashed"
+	ManyRetries      Code = "ManyRetries"
 	RivalDaemon      Code = "RivalDaemon"
 	ObjectsTooLarge  Code = "ObjectsTooLarge"
 
@@ -35,6 +36,12 @@ func proxyKinds() []Kind {
 			Code: WorkerErrors, Severity: Warning, Degrades: true, Topic: TopicHost,
 			Meaning: "A worker cannot use some objects. `status` lists them below the worker.",
 			Remedy:  "journalctl -u headgate-proxy -n 50",
+		},
+		{
+			Code: ManyRetries, Severity: Warning, Topic: TopicHost,
+			Meaning: "For a minute, a quarter of the Services in use, and at least three, have needed 5 retries per 100 requests. " +
+				"This host may lose packets to the pods. If the next host has the same condition, look at the nodes and the network.",
+			Remedy: "headgate drain",
 		},
 		{
 			Code: WorkerCrashed, Severity: Warning, Topic: TopicHost,

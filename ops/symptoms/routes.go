@@ -1,6 +1,6 @@
-// Package symptoms detects health conditions that only show over time: routes that keep failing, a sudden loss of routes or endpoints, and
-// slow computations of the routes. These conditions are only reported. They never mark the host as degraded or cause a failover, because
-// any other host would have the same symptom.
+// Package symptoms detects health conditions that only show over time: routes that keep failing, a sudden loss of routes or endpoints,
+// slow computations of the routes, and many retries. These conditions are only reported. They never mark the host as degraded or cause a
+// failover, because any other host may have the same symptom.
 package symptoms
 
 import (

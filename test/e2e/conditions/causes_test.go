@@ -252,6 +252,13 @@ func externalCauses() []cause {
 			route := traffic.ParseLabel("shop.test\nshop/web\ncart\n80")
 			h.failingRoutes = []traffic.RouteFigures{{RouteKey: route, Figures: traffic.Figures{Requests: 100, ErrorShare: 0.86}}}
 		}},
+		{health.ManyRetries, noFailure, func(h *host) {
+			retried := traffic.ServiceRetries{Requests: 100, Retries: 29}
+			services := map[string]traffic.ServiceRetries{"a/web": retried, "b/web": retried, "c/web": retried}
+			var detector symptoms.RetryDetector
+			detector.Observe(h.Time.Add(-time.Minute), services)
+			h.Conditions = detector.Observe(h.Time, services)
+		}},
 		{health.EndpointsUnhealthy, noFailure, func(h *host) { h.HealthChecks.AllDown = []string{"shop/web/80"} }},
 		{health.NoEndpoints, noFailure, func(h *host) { h.inventory.Endpoints = 0 }},
 		{health.MostRoutesLost, noFailure, func(h *host) { h.inventory = symptoms.Inventory{} }},

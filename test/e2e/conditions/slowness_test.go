@@ -5,10 +5,13 @@ import (
 	"net"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"headgate/internal/health"
 	"headgate/test/kit/backend"
 	"headgate/test/kit/product"
 )
@@ -29,7 +32,9 @@ func serviceWithPods(name string, pods ...*backend.Backend) string {
 func TestBackendsShowsTheSlowPod(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	slow := (&backend.Backend{Handler: func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) }}).Start(t)
+	slow := (&backend.Backend{Handler: func(http.ResponseWriter, *http.Request) {
+		time.Sleep(time.Second) // the latency that the command must show
+	}}).Start(t)
 	g.Write("service.yaml", serviceWithPods("web", slow))
 	g.Settle(t)
 	row := regexp.MustCompile(`(?m)^` + slow.Address + ` +web-0 +1 +up +- +[1-9][\d.]*s +0 `)
@@ -40,4 +45,34 @@ func TestBackendsShowsTheSlowPod(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// Every fourth request loses its connection. Retries hide that from the clients, so no route fails.
+func TestRetriesAcrossServicesSuggestADrain_Integration(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, "")
+	names := []string{"a", "b", "c"}
+	for _, name := range names {
+		var requests atomic.Int64
+		lossy := func(http.ResponseWriter, *http.Request) {
+			if requests.Add(1)%4 == 0 {
+				panic(http.ErrAbortHandler)
+			}
+		}
+		pods := []*backend.Backend{(&backend.Backend{Handler: lossy}).Start(t), (&backend.Backend{Handler: lossy}).Start(t)}
+		g.Write(name+".yaml", serviceWithPods(name, pods...), strings.Replace(ingress(name, ""), "name: web", "name: "+name, 1))
+	}
+	g.Settle(t)
+	// The condition takes over a minute, which is longer than the usual waits.
+	for deadline := time.Now().Add(4 * time.Minute); !g.Status(t).Conditions.Has(health.ManyRetries); {
+		time.Sleep(time.Second) // keeps the load low
+		if time.Now().After(deadline) {
+			t.Fatalf("the retries are not reported:\n%s", g.Output("status"))
+		}
+		for _, name := range slices.Repeat(names, 4) {
+			g.HTTPClient().Get(t.Context(), "http://"+name+".test/").Must(t)
+		}
+	}
+	awaitAttention(t, g, health.ManyRetries, "3 of 3 Services in use")
+	mustContain(t, g.Output("status"), "headgate drain")
 }

@@ -109,6 +109,7 @@ var alertScenarios = map[string][]alertCase{
 		{"WorkersCrash", `headgate_nginx_worker_crashes_total 0+1`},
 		{"ProxyUpdateFailed", `headgate_nginx_update_pending{reason="failed"} 1`},
 		{"ProxyUpdatePending", `headgate_nginx_update_pending{reason="group"} 1; headgate_nginx_update_pending{reason="disabled"} 0`},
+		{"ManyRetries", `headgate_host_conditions{code="ManyRetries"} 1`},
 		{"WorkerHung", `headgate_host_conditions{code="WorkerHung"} 1`},
 		{"MostBackendsLost", `headgate_host_conditions{code="MostRoutesLost"} 1`},
 		{"MostBackendsLost", `headgate_host_conditions{code="MostEndpointsLost"} 1`},

@@ -1,0 +1,68 @@
+package symptoms
+
+import (
+	"time"
+
+	"headgate/internal/health"
+	"headgate/sync/status/kubestatus"
+	"headgate/sync/telemetry/traffic"
+)
+
+const (
+	// MinRetriedServices is the fewest Services with many retries that point to a common cause. They must also make up minRetriedShare of
+	// the Services in use. That share is low, because a Service with a single pod is rarely retried.
+	MinRetriedServices = 3
+	minRetriedShare    = 0.25
+	// A Service is in use from minServiceRequests in the traffic window. It has many retries if they reach both of the other thresholds.
+	minServiceRequests = 10
+	minRetries         = 3
+	minRetryShare      = 0.05
+	// retryGracePeriod outlasts the traffic window, so that one burst, as when a node is drained, is not reported.
+	retryGracePeriod = time.Minute
+)
+
+// RetryDetector reports a host that keeps retrying the requests of many Services, as it does if its link to the pods loses packets.
+// The zero value is ready to use.
+type RetryDetector struct {
+	since time.Time // zero while retries are not widespread
+}
+
+// Observe takes the counts of the current traffic window.
+func (d *RetryDetector) Observe(now time.Time, services map[string]traffic.ServiceRetries) health.List {
+	var inUse, retried int
+	var sum traffic.ServiceRetries
+	for _, s := range services {
+		if s.Requests < minServiceRequests {
+			continue
+		}
+		inUse++
+		if s.Retries >= minRetries && float64(s.Retries) >= minRetryShare*float64(s.Requests) {
+			retried++
+			sum.Requests += s.Requests
+			sum.Retries += s.Retries
+		}
+	}
+	if retried < MinRetriedServices || float64(retried) < minRetriedShare*float64(inUse) {
+		d.since = time.Time{}
+		return nil
+	}
+	if d.since.IsZero() {
+		d.since = now
+	}
+	if now.Sub(d.since) < retryGracePeriod {
+		return nil
+	}
+	return health.List{health.New(health.ManyRetries,
+		"%d of %d Services in use need %d retries per 100 requests, so this host may lose packets to the pods; "+
+			"if another host is healthy, drain this one and compare", retried, inUse, 100*sum.Retries/sum.Requests)}
+}
+
+// IsWidespread reports whether the last observation found many retries, even within the grace period.
+func (d *RetryDetector) IsWidespread() bool { return !d.since.IsZero() }
+
+// DoubtFailingPods adds to Events about failing pods that the pods may be healthy. The Events stay, because the pods may also be broken.
+func DoubtFailingPods(events []kubestatus.TrafficEvent) {
+	for i := range events {
+		events[i].Message = "The edge host retries the requests of many Services, so the network may be at fault. " + events[i].Message
+	}
+}

@@ -1,0 +1,56 @@
+package symptoms
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/sync/telemetry/traffic"
+)
+
+// retriedServices returns some Services with the given counts, and healthy ones with 1000 requests each.
+func retriedServices(retried int, counts traffic.ServiceRetries, healthy int) map[string]traffic.ServiceRetries {
+	services := map[string]traffic.ServiceRetries{}
+	for i := range retried {
+		services[fmt.Sprint("retried/", i)] = counts
+	}
+	for i := range healthy {
+		services[fmt.Sprint("healthy/", i)] = traffic.ServiceRetries{Requests: 1000}
+	}
+	return services
+}
+
+func TestOnlyRetriesAcrossManyServicesPointToTheHost(t *testing.T) {
+	many := traffic.ServiceRetries{Requests: 100, Retries: 29}
+	for name, c := range map[string]struct {
+		services map[string]traffic.ServiceRetries
+		want     string
+	}{
+		"packet loss":                  {retriedServices(8, many, 2), "8 of 10 Services in use need 29 retries per 100 requests"},
+		"two broken, busy Services":    {retriedServices(2, traffic.ServiceRetries{Requests: 1e6, Retries: 1e6}, 1), ""},
+		"a few broken in a large site": {retriedServices(10, many, 90), ""},
+		"rare retries everywhere":      {retriedServices(10, traffic.ServiceRetries{Requests: 1000, Retries: 10}, 0), ""},
+		"a quiet site":                 {retriedServices(10, traffic.ServiceRetries{Requests: 4, Retries: 4}, 0), ""},
+	} {
+		var d RetryDetector
+		start := time.Now()
+		d.Observe(start, c.services)
+		got := strings.Join(d.Observe(start.Add(time.Minute), c.services).Messages(), "")
+		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestBurstsOfRetriesAreNotReported(t *testing.T) {
+	var d RetryDetector
+	burst := retriedServices(8, traffic.ServiceRetries{Requests: 100, Retries: 29}, 0)
+	now := time.Now()
+	for _, services := range []map[string]traffic.ServiceRetries{burst, burst, nil, burst, burst} {
+		now = now.Add(40 * time.Second)
+		if list := d.Observe(now, services); len(list) > 0 || d.IsWidespread() != (services != nil) {
+			t.Errorf("got %v, and widespread is %v", list, d.IsWidespread())
+		}
+	}
+}
