@@ -199,7 +199,7 @@ type Proxy struct {
 	// The shared dict for pushed state, in bytes; 0 when unknown.
 	DictCapacityBytes int64 `json:"dictCapacityBytes"`
 	DictFreeBytes     int64 `json:"dictFreeBytes"`
-	// DroppedLogLines counts the lines that a stalled journal or pipe has not accepted since nginx started.
+	// DroppedLogLines counts the lines that a stalled journal or pipe, or a full disk, has not accepted since nginx started.
 	DroppedLogLines uint64 `json:"droppedLogLines,omitempty"`
 	// WorkerCrashes counts the workers that have crashed or were killed since nginx started. LastCrashMs is the time since the last one.
 	WorkerCrashes uint64 `json:"workerCrashes,omitempty"`

@@ -52,7 +52,7 @@ func kinds() []kind {
 		{
 			name: "disk", alert: "HeadgateLowOnDisk", unit: admin.UnitBytes, measure: (*sample).disks,
 			lowPercent: 85, // the proxy rejects large uploads from 95 %
-			remedy:     "free some space, or lower proxy.bodySpace and proxy.cacheSpace",
+			remedy:     "free some space: rotate the logs for accessLog, or lower proxy.bodySpace and proxy.cacheSpace for stateDir",
 		},
 		{
 			name: "body-space", alert: "HeadgateLowOnBodySpace", unit: admin.UnitBytes,

@@ -143,7 +143,7 @@ groups:
       - alert: HeadgateLogLinesDropped
         expr: increase(headgate_proxy_log_lines_dropped_total[10m]) > 0
         labels: {severity: warning}
-        annotations: {summary: "The {{ $labels.log }} log loses lines because its reader is stalled. Run systemctl status systemd-journald."}
+        annotations: {summary: "The {{ $labels.log }} log loses lines because its disk is full or its reader is stalled. Run headgate status and systemctl status systemd-journald."}
       - alert: HeadgateConfigurationRefused
         expr: headgate_config_refused == 1 or headgate_config_refused_includes > 0
         for: 5m
@@ -291,7 +291,7 @@ groups:
         expr: 100 * headgate_resource_used{resource="disk"} / headgate_resource_limit >= 85
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "The host is low on disk ({{ $labels.name }}). Run headgate status, then free some space, or lower proxy.bodySpace and proxy.cacheSpace."}
+        annotations: {summary: "The host is low on disk ({{ $labels.name }}). Run headgate status, then free some space: rotate the logs for accessLog, or lower proxy.bodySpace and proxy.cacheSpace for stateDir."}
       - alert: HeadgateLowOnBodySpace
         expr: 100 * headgate_resource_used{resource="body-space"} / headgate_resource_limit >= 40
         for: 2m

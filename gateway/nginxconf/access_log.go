@@ -1,5 +1,7 @@
 package nginxconf
 
+import "strings"
+
 // The built-in formats omit the query of the request and of the referer, because queries carry tokens and personal data. They include
 // $headgate_reason, in which Lua says why a request has failed, such as "no-route".
 func (c conf) writeAccessLog(w *writer) {
@@ -25,6 +27,9 @@ func (c conf) writeAccessLogSettings(w *writer) {
 		return
 	}
 	w.lines("access_log = true,")
+	if !strings.HasPrefix(c.accessLog.text, "/dev/") { // such as /dev/stdout, which has no disk to watch
+		c.assignValue(w, "access_log_file", c.accessLog)
+	}
 	if c.http.LogFormat == "" && c.accessLogFormat == AccessLogJSON {
 		w.lines("logs_route = true,")
 	}

@@ -30,14 +30,14 @@ func proxyPiece() piece {
 			TestKeptConnectionsEndBeforeAReload TestPeerLimit TestPeerLimitUnderLoad TestQueue TestQueueOutlivesAWorker
 			TestBodyLimits TestBodiesOnDiskAreBounded TestABodyOfUnknownLengthIsBounded TestGrowingBodiesAreCounted
 			TestStreamedBodiesOutlastClientBodyTimeout TestClientsCannotInjectHeaders TestRegexHost TestWorkersReportTheirIdleConnections
-			TestAStalledLogBlocksNoRequest TestWorkerEchoesOnlyWhileItCanServe
+			TestAStalledLogBlocksNoRequest TestLinesThatAFullDiskLosesAreCounted_Integration TestWorkerEchoesOnlyWhileItCanServe
 			TestHTTP2ResponsesEndWithTheirLastData TestHTTP3ResponsesAreWholeOrCut TestBothFamiliesShareAServerBlock
 			TestALongResponseTakesNoMemory_Integration TestWorkersReturnTheMemoryOfABurst_Integration`),
 		only("test/e2e/gateway", `TestGatewayOverHTTP3 TestBackendTLSPolicy TestClientCertificateOfEachGateway TestClientCertificatesPerPort
 			TestRetries TestDeadlines TestAPauseEndsWhenItsClientLeaves TestSessionPersistsAfterADroppedConnection
 			TestLargeResponseHeadersAndEarlyHints TestLongTextsAreMatchedWhole TestLongTargetsAreSentAndRedirectedWhole`),
 		only("test/e2e/policy", "TestCache TestAPIKeysWithPlans TestSlowDownloadsStayWithinTheBodySpace"),
-		only("test/e2e/acceptance", "TestBasicAuth TestListenerWithH2CAcceptsBothProtocols"),
+		only("test/e2e/acceptance", "TestBasicAuth TestListenerWithH2CAcceptsBothProtocols TestATeamFindsItsRequestsAndWhyTheyFailed"),
 		only("test/e2e/protection", "TestEachClassHasItsOwnSettings_Integration"),
 		only("test/integration/stream", "TestPassthrough"),
 		only("sync/nginx/nginxproc", quicListenerTests),

@@ -39,7 +39,7 @@ func (p *statusPage) printResources(s admin.Status) {
 		}
 	}
 	if s.Proxy.DroppedLogLines > 0 {
-		p.AddLine("logs", "nginx has dropped %d lines since it started; check the journal and the reader of the access log",
+		p.AddLine("logs", "nginx has dropped %d lines since it started; check the journal, and the disk or reader of the access log",
 			s.Proxy.DroppedLogLines)
 	}
 }

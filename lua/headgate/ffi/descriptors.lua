@@ -19,6 +19,7 @@ int headgate_fd_isatty(int fd) __asm__("isatty");
 int headgate_fd_memfd_create(const char *name, unsigned flags) __asm__("memfd_create");
 int headgate_fd_dup3(int from, int to, int flags) __asm__("dup3");
 int headgate_fd_close(int fd) __asm__("close");
+char *headgate_fd_realpath(const char *path, char *resolved) __asm__("realpath");
 intptr_t headgate_fd_write(int fd, const char *data, size_t size) __asm__("write");
 ]])
 
@@ -31,6 +32,7 @@ local EAGAIN, EMFILE = 11, 24
 
 local FIRST_AFTER_STDERR = 3
 local FDS_PER_POLL = 1024
+local PATH_MAX = 4096
 local PIPE_BYTES = 1024 * 1024
 
 local function fd_table_size()
@@ -117,9 +119,27 @@ function _M.log_pipes()
     return found
 end
 
---- Redirect a log from its pipe to an in-memory file, where a write never blocks. The caller reads the lines from that file, and forwards
--- them to the pipe.
--- @treturn number|nil a new descriptor of the pipe; nil if the log could not be redirected
+local function real_path(path)
+    local resolved = new_array("char[?]", PATH_MAX)
+    return C.headgate_fd_realpath(path, resolved) ~= nil and ffi.string(resolved) or nil
+end
+
+--- @treturn number|nil the descriptor through which nginx appends to the file; nil if there is none, or if the file is a pipe
+function _M.log_file(path)
+    local wanted = real_path(path)
+    for fd = FIRST_AFTER_STDERR, (wanted and fd_table_size() or 0) - 1 do
+        local flags = C.headgate_fd_fcntl(fd, F_GETFL, 0)
+        local is_log = flags >= 0 and bit.band(flags, O_APPEND) ~= 0
+        if is_log and C.headgate_fd_fcntl(fd, F_GETPIPE_SZ, 0) < 0 and real_path("/proc/self/fd/" .. fd) == wanted then
+            return fd
+        end
+    end
+    return nil
+end
+
+--- Redirect a log from its pipe or file to an in-memory file, where a write never blocks. The caller reads the lines from there, and
+-- forwards them.
+-- @treturn number|nil a new descriptor of the original pipe or file; nil if the log could not be redirected
 -- @treturn number|nil a new descriptor of the in-memory file
 function _M.divert(fd)
     local pipe = C.headgate_fd_fcntl(fd, F_DUPFD_CLOEXEC, FIRST_AFTER_STDERR)

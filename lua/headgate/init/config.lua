@@ -21,6 +21,7 @@ local _M = {
     default_body_limit = 0, -- the default maximum size of a request body, in bytes; 0 means no limit
     ca_paths = "", -- where to find the system's CA certificates
     access_log = false,
+    access_log_file = nil, -- the path of the access log, unless it is a device
     logs_route = false, -- whether the access log reads $headgate_logged_namespace and $headgate_logged_route
     hsts = false,
     loose_paths = false, -- whether access checks also cover paths that differ in case or a trailing slash: true, or "same-service"

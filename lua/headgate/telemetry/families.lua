@@ -87,7 +87,7 @@ return {
     { "headgate_proxy_dict_free_bytes", "gauge", "dict", "Bytes in the free pages of a shared dict." },
     { "headgate_proxy_log_lines_dropped_total", "counter", "log",
         "Lines of the error log or access log that were dropped because the journal or pipe did "
-        .. "not accept them." },
+        .. "not accept them, or the disk was full." },
     { "headgate_proxy_metrics_dropped_total", "counter", "",
         "Metric updates that were lost because the shared dict for metrics is full." },
 }

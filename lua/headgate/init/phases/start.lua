@@ -2,6 +2,7 @@
 local base = require "resty.core.base"
 
 local balancing = require "headgate.init.parts.balancing"
+local bodies = require "headgate.route.bodies"
 local certificates = require "headgate.init.parts.certificates"
 local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
@@ -171,6 +172,7 @@ function _M.start()
     log_output.start({
         ngx = ngx, yield = yield, error_queue = config.error_queue,
         count_dropped = resources.count_dropped_lines, later = core.timers.later,
+        access_log_file = config.access_log_file, free_space = bodies.free,
     })
 end
 
