@@ -31,6 +31,7 @@ type symptomState struct {
 	acceptUntil     time.Time // Losses are dismissed until this time.
 	inventory       symptoms.Inventory
 	countedBuild    *compose.Result // the build that inventory describes
+	unreadyServices symptoms.UnreadyServices
 	retryDetector   symptoms.RetryDetector
 	manyRetries     health.List
 	failingRoutes   health.List
@@ -52,6 +53,7 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 		}
 		s.countedBuild = loopStatus.Result
 		s.inventory = symptoms.InventoryOf(loopStatus.Result.Model, loopStatus.Objects.Nodes)
+		s.unreadyServices.Observe(now, loopStatus.Result.Model, loopStatus.Objects)
 	}
 	if now.Sub(s.failingRoutesAt) >= failingRoutesInterval {
 		s.failingRoutesAt = now
@@ -75,7 +77,7 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 	if hasBuild {
 		unpublished = symptoms.UnpublishedAddress(rp.env.active.Load().config, loopStatus.Result, loopStatus.Objects)
 	}
-	return slices.Concat(lossConditions, s.failingRoutes, s.manyRetries, slowBuilds, unpublished)
+	return slices.Concat(lossConditions, s.failingRoutes, s.unreadyServices.Conditions(now), s.manyRetries, slowBuilds, unpublished)
 }
 
 // The file is in the runtime folder, so that a slow disk cannot block the status.

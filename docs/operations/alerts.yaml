@@ -113,6 +113,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "Requests for {{ $labels.kind }} {{ $labels.ingress }} keep failing. Run headgate status, or kubectl describe on that object."}
+      - alert: HeadgatePodsNotReady
+        expr: max by (site) (headgate_host_conditions{code="PodsNotReady"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $value }} Services have pods, but no ready one. Run headgate status."}
       - alert: HeadgatePluginTaskFailing
         expr: headgate_host_conditions{code="PluginTaskFailing"} > 0
         for: 5m

@@ -4,6 +4,7 @@ package health
 const (
 	RouteFailing       Code = "RouteFailing"
 	EndpointsUnhealthy Code = "EndpointsUnhealthy"
+	PodsNotReady       Code = "PodsNotReady"
 	NoEndpoints        Code = "NoEndpoints"
 	MostRoutesLost     Code = "MostRoutesLost"
 	MostEndpointsLost  Code = "MostEndpointsLost"
@@ -21,6 +22,11 @@ func applicationKinds() []Kind {
 		{
 			Code: EndpointsUnhealthy, Severity: Critical, Topic: TopicService,
 			Meaning: "All pods of a Service fail their active health check.",
+			Remedy:  "headgate backends SERVICE",
+		},
+		{
+			Code: PodsNotReady, Severity: Critical, Topic: TopicService,
+			Meaning: "A Service has pods, but none has been ready for half a minute. One that is scaled to zero does not count.",
 			Remedy:  "headgate backends SERVICE",
 		},
 		{

@@ -111,13 +111,22 @@ func indexOfCause(c health.Condition, all health.List, served admin.Counts) int 
 	case c.Code == health.HostGivesWay:
 		return slices.IndexFunc(all, func(other health.Condition) bool { return other.GradeFact != "" })
 	case c.Code == health.NoEndpoints && served.Upstreams == 1:
-		return slices.IndexFunc(all, func(other health.Condition) bool { return other.FailureReason == string(failure.NoEndpoints) })
+		if at := slices.IndexFunc(all, failsWithoutEndpoints); at >= 0 {
+			return at
+		}
+		return firstWith(health.PodsNotReady)
+	case c.Code == health.PodsNotReady:
+		return slices.IndexFunc(all, func(other health.Condition) bool { return failsWithoutEndpoints(other) && other.Service == c.Service })
 	case c.Code == health.RouteFailing && c.Service != "":
 		return slices.IndexFunc(all, func(other health.Condition) bool {
 			return other.FailureReason == c.FailureReason && other.Service == c.Service && other.ServicePort == c.ServicePort
 		})
 	}
 	return -1
+}
+
+func failsWithoutEndpoints(c health.Condition) bool {
+	return c.FailureReason == string(failure.NoEndpoints)
 }
 
 func describeEffect(c health.Condition) string {

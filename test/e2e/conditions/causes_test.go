@@ -11,9 +11,12 @@ import (
 	"headgate/component/servedstate"
 	"headgate/config"
 	"headgate/gateway/bgpconfig"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
 	"headgate/group/drift"
 	"headgate/group/gossip"
 	"headgate/internal/health"
+	"headgate/internal/sorted"
 	"headgate/ops/symptoms"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/floating"
@@ -260,6 +263,13 @@ func externalCauses() []cause {
 			h.Conditions = detector.Observe(h.Time, services)
 		}},
 		{health.EndpointsUnhealthy, noFailure, func(h *host) { h.HealthChecks.AllDown = []string{"shop/web/80"} }},
+		{health.PodsNotReady, noFailure, func(h *host) {
+			slice := &snapshot.EndpointSlice{Service: snapshot.Key{Namespace: "shop", Name: "web"}, Endpoints: []snapshot.Endpoint{{}}}
+			var unready symptoms.UnreadyServices
+			unready.Observe(h.Time.Add(-time.Minute), &model.Model{Upstreams: sorted.Of(&model.Upstream{ID: "shop/web/80"})},
+				&snapshot.Snapshot{EndpointSlices: sorted.Of(slice)})
+			h.Conditions = unready.Conditions(h.Time)
+		}},
 		{health.NoEndpoints, noFailure, func(h *host) { h.inventory.Endpoints = 0 }},
 		{health.MostRoutesLost, noFailure, func(h *host) { h.inventory = symptoms.Inventory{} }},
 		{health.MostEndpointsLost, noFailure, func(h *host) { h.inventory.Endpoints = 5 }}, // of 60

@@ -116,6 +116,7 @@ var alertScenarios = map[string][]alertCase{
 		{"MostBackendsLost", `headgate_host_conditions{code="NoEndpoints"} 1`},
 		// A route has one alert, however many hosts report it.
 		{"RoutesFailing", `headgate_route_failing{instance="a",ingress="shop/web"} 1; headgate_route_failing{instance="b",ingress="shop/web"} 1`},
+		{"PodsNotReady", `headgate_host_conditions{code="PodsNotReady"} 1`},
 		{"RoutesFailing", `headgate_route_failing{instance="a",ingress="blog/web"} 1`},
 		{"PluginTaskFailing", `headgate_host_conditions{code="PluginTaskFailing"} 1`},
 		{"BuildsSlow", `headgate_host_conditions{code="BuildSlow"} 1`},
