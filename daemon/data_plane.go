@@ -29,6 +29,7 @@ type dataPlane struct {
 	// storedState returns the content of the state log from the daemon's start. It is read on first use, because that is slow with
 	// thousands of hosts.
 	storedState func() lastgood.State
+	kept        keptCertificates
 
 	// relay controls the stream process, a user-space TCP proxy. It is nil in a temporary gateway.
 	relay  *relayproc.Supervisor

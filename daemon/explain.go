@@ -28,11 +28,16 @@ const explainTimeout = 20 * time.Second
 
 func newExplainService(env *environment, plane *dataPlane, loop *reconcile.Loop, history explain.History) *explainService {
 	layout := env.active.Load().layout
+	status := func() reconcile.Status {
+		s := loop.Status()
+		s.Result = plane.kept.addTo(s.Result, plane.stateLog)
+		return s
+	}
 	return &explainService{
 		Explainer: luapush.Explainer{
 			HTTPSocket: layout.ExplainSocket(model.HTTP), HTTPSSocket: layout.ExplainSocket(model.HTTPS), Timeout: explainTimeout,
 		},
-		control: plane.control, currentConfig: env.active.Load, observeStreams: plane.observeStreams, history: history, status: loop.Status,
+		control: plane.control, currentConfig: env.active.Load, observeStreams: plane.observeStreams, history: history, status: status,
 	}
 }
 

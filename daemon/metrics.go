@@ -63,7 +63,7 @@ func (rp *reporter) writeIngressNginxMetrics(w *proxymetrics.Writer, proxy proxy
 	loop := rp.syncer.loop.Status()
 	served := new(model.Model)
 	if loop.Result != nil {
-		served = loop.Result.Model
+		served = rp.withKeptCertificates(loop.Result).Model
 	}
 	controller.Translate(w, proxy, rp.daemonStatusAt(loop), served)
 }

@@ -12,6 +12,7 @@ import (
 
 	"headgate/api/admin"
 	"headgate/api/vipclient"
+	"headgate/gateway/compose"
 	"headgate/gateway/reach"
 	"headgate/internal/health"
 	"headgate/internal/socket"
@@ -52,9 +53,14 @@ type reporter struct {
 func (rp *reporter) daemonStatus() admin.Status { return rp.daemonStatusAt(rp.syncer.loop.Status()) }
 
 func (rp *reporter) daemonStatusAt(loopStatus reconcile.Status) admin.Status {
+	loopStatus.Result = rp.withKeptCertificates(loopStatus.Result)
 	s := assemble.Status(rp.collectReports(loopStatus))
 	s.Grade = assessGrade(s, loopStatus)
 	return s
+}
+
+func (rp *reporter) withKeptCertificates(built *compose.Result) *compose.Result {
+	return rp.plane.kept.addTo(built, rp.plane.stateLog)
 }
 
 // statusWithoutCertificates is a cheaper variant of daemonStatusAt, because the list of certificates can be very long.

@@ -26,7 +26,7 @@ const maxNames = 20
 type Certificate struct {
 	// ID is the Secret, "namespace/name", or "default" for the generated certificate.
 	ID string `json:"id"`
-	// NotAfter is omitted if the Secret is invalid and the proxy keeps using its previous certificate.
+	// NotAfter is omitted if no certificate is served: the Secret has never been valid, or ACME has not issued one yet.
 	NotAfter time.Time `json:"notAfter,omitzero"`
 	Issuer   string    `json:"issuer,omitempty"`
 	// Names lists the first 20 DNS names in the certificate, and Hosts the first 20 hosts that use it. The counts are the totals.
@@ -44,8 +44,8 @@ type Certificate struct {
 	ACME *acme.Managed `json:"acme,omitempty"`
 }
 
-// Use is a certificate together with the hosts and listeners that use it. That is enough for sorting and searching. Describe parses the
-// certificate later, and only for the entries that are shown.
+// Use is a certificate together with the hosts and listeners that use it. That is enough for sorting. The certificate is parsed
+// only for a search, and for the entries that are shown.
 type Use struct {
 	certificate *model.Certificate
 	hosts       []model.HostName
@@ -139,7 +139,19 @@ func (u Use) Text() string {
 	for _, id := range u.listeners {
 		words = append(words, string(id))
 	}
+	if leaf := u.leaf(); leaf != nil {
+		words = append(words, leaf.DNSNames...)
+	}
 	return strings.Join(words, " ")
+}
+
+// leaf returns nil if the certificate has no readable content.
+func (u Use) leaf() *x509.Certificate {
+	if len(u.certificate.Chain) == 0 {
+		return nil
+	}
+	leaf, _ := x509.ParseCertificate(u.certificate.Chain[0])
+	return leaf
 }
 
 func (u Use) Describe(problems []problem.Problem) Certificate {
@@ -150,12 +162,10 @@ func (u Use) Describe(problems []problem.Problem) Certificate {
 	}
 	namespace, name, _ := strings.Cut(c.ID, "/")
 	c.Problems = assemble.ProblemsOf(problems, "Secret", namespace, name)
-	if chain := u.certificate.Chain; len(chain) > 0 {
-		if leaf, err := x509.ParseCertificate(chain[0]); err == nil {
-			c.Issuer = leaf.Issuer.String()
-			c.Names = leaf.DNSNames[:min(len(leaf.DNSNames), maxNames)]
-			c.NameCount = len(leaf.DNSNames)
-		}
+	if leaf := u.leaf(); leaf != nil {
+		c.Issuer = leaf.Issuer.String()
+		c.Names = leaf.DNSNames[:min(len(leaf.DNSNames), maxNames)]
+		c.NameCount = len(leaf.DNSNames)
 	}
 	return c
 }
