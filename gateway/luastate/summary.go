@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"headgate/gateway/model"
 )
 
 // Summary counts the contents of an encoded state. The daemon uses it while it has no model, for example after a restart, when it has
@@ -23,35 +25,29 @@ type Owner struct{ Namespace, Name string }
 // result.
 func Summarize(pointers map[string]string, loadBody func(hash string) ([]byte, error)) (Summary, error) {
 	var (
-		summary          Summary
-		owners           = map[Owner]bool{}
-		firstErr         error
-		routeCountByPage = map[string]int{}
+		summary  Summary
+		owners   = map[Owner]bool{}
+		firstErr error
 	)
-	load := func(target any, pointer string) {
-		text, err := loadBody(pointers[pointer])
-		if err == nil {
-			err = decodeInto(target, text)
-		}
+	noteError := func(pointer string, err error) {
 		if err != nil && firstErr == nil {
 			firstErr = fmt.Errorf("read %s: %w", pointer, err)
 		}
 	}
+	read := func(pointer string) []byte {
+		text, err := loadBody(pointers[pointer])
+		noteError(pointer, err)
+		return text
+	}
+	load := func(target any, pointer string) { noteError(pointer, decodeInto(target, read(pointer))) }
 	for pointer := range pointers {
 		switch kind, _, _ := strings.Cut(pointer, "/"); kind {
 		case "host":
 			var h decodedHost
 			load(&h, pointer)
-			for _, hash := range h.Pages {
-				if _, counted := routeCountByPage[hash]; !counted {
-					var page decodedHost
-					load(&page, pageKeyPrefix+hash)
-					routeCountByPage[hash] = len(page.Routes)
-				}
-				summary.Routes += routeCountByPage[hash]
-			}
 			summary.Hosts++
-			summary.Routes += len(h.Routes)
+			// Paths with equal settings share one entry of h.Routes, so that list cannot be counted.
+			summary.Routes += len(outlineRoutes(&h)) + CountRoutes(outlineRules(&h, read))
 			for _, r := range h.Routes {
 				if s := r.Source.toModel(); s.Kind == "Ingress" {
 					owners[Owner{Namespace: s.Namespace, Name: s.Name}] = true
@@ -70,4 +66,14 @@ func Summarize(pointers map[string]string, loadBody func(hash string) ([]byte, e
 		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 	})
 	return summary, firstErr
+}
+
+// CountRoutes counts as the list of routes does, where a rule that splits its traffic by weight is one route.
+func CountRoutes(routes []*model.Route) (count int) {
+	for _, r := range routes {
+		if !r.Variant.ContinuesRule() {
+			count++
+		}
+	}
+	return count
 }

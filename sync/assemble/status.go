@@ -6,6 +6,7 @@ import (
 
 	"headgate/api/admin"
 	"headgate/gateway/compose"
+	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/translate/gatewayapi"
@@ -204,7 +205,7 @@ func Problem(p problem.Problem) admin.Problem {
 func countModel(m *model.Model) admin.Counts {
 	c := admin.Counts{Hostnames: len(m.Hosts), Upstreams: m.Upstreams.Len(), Certificates: len(m.Certificates)}
 	for _, h := range m.Hosts {
-		c.Routes += len(h.Routes)
+		c.Routes += luastate.CountRoutes(h.Routes)
 	}
 	for u := range m.Upstreams.All() {
 		c.Endpoints += len(u.Peers)
@@ -215,7 +216,7 @@ func countModel(m *model.Model) admin.Counts {
 func withCertificates(existing []admin.Certificate, m *model.Model) []admin.Certificate {
 	out := slices.Grow(slices.Clip(existing), len(m.Certificates)) // Clip keeps append from modifying the caller's array
 	for _, c := range m.Certificates {
-		// Keep is set if the Secret is invalid. The proxy then keeps its previous certificate, for which the model has no dates.
+		// Keep is set if the Secret is invalid. Such an entry has no dates.
 		if !c.Keep {
 			out = append(out, admin.Certificate{ID: string(c.ID), NotAfter: c.NotAfter, NotBefore: c.NotBefore})
 		}
