@@ -3,6 +3,7 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 
 	"headgate/api"
@@ -63,6 +64,7 @@ type routeQuery struct {
 	Class    string `query:"class" doc:"For a route of an Ingress class with addresses of its own, as in the list of routes."`
 	Listener string `query:"listener" doc:"For a route of a Gateway, as in the list of routes."`
 	When     string `query:"when" doc:"Likewise."`
+	Rule     string `query:"rule" doc:"Likewise. It identifies the route after a restart, which changes the hashes in when."`
 	Object   string `query:"object" doc:"namespace/name, where several objects have the same match."`
 }
 
@@ -71,10 +73,14 @@ func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail,
 	pathType := cmp.Or(model.PathType(in.Type), model.PathPrefix)
 	hit, found := table.Find(routes.Route{
 		Host: model.HostName(in.Host), Listener: model.ListenerID(in.Listener), Type: pathType, Path: in.Path, When: in.When, Object: in.Object,
-		Class: model.ClassName(in.Class),
+		Class: model.ClassName(in.Class), Rule: in.Rule,
 	})
 	if !found {
-		return routes.Detail{}, api.Errorf(http.StatusNotFound, "host %q has no route with the %s path %q", in.Host, pathType, in.Path)
+		wanted := fmt.Sprintf("the %s path %q", pathType, in.Path)
+		if in.When != "" {
+			wanted += " and " + in.When
+		}
+		return routes.Detail{}, api.Errorf(http.StatusNotFound, "host %q has no route with %s", in.Host, wanted)
 	}
 	detail := table.WithFailures(srv.telemetry.traffic.Failures()).Detail(hit)
 	if hasSettings {
@@ -111,7 +117,7 @@ func (srv *apiServer) listPods(ctx context.Context, in podsQuery) (Pods, error) 
 
 func (srv *apiServer) listCertificates(_ context.Context, in api.Paging) (api.Page[certificates.Certificate], error) {
 	result, _ := srv.syncer.latestResult()
-	served := certificates.List(result.Model, srv.env.machine.Certificate.NotAfter)
+	served := certificates.List(srv.reporter.withKeptCertificates(result).Model, srv.env.machine.Certificate.NotAfter)
 	all := certificates.WithACMEState(served, srv.components.managedCertificates())
 	page := api.Paginate(in, all, certificates.Use.Text)
 	return api.MapPage(page, func(u certificates.Use) certificates.Certificate { return u.Describe(result.Problems) }), nil

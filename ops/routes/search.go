@@ -53,7 +53,17 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 	if !known {
 		return nil, 0, fmt.Errorf("sort: %q is not known; write rate, errors or p99", q.Sort)
 	}
-	m := newMatcher(q.Words)
+	hits, total = t.collect(q, newMatcher(q.Words).matches, sortValueOf, limit)
+	// A pasted URL, or a name below a wildcard, occurs in the text of no route.
+	if servesURL := urlMatcher(q.Words); total == 0 && !q.Troubled && servesURL != nil {
+		hits, total = t.collect(q, servesURL, sortValueOf, limit)
+	}
+	return hits, total, nil
+}
+
+func (t Table) collect(
+	q Query, matches func(*model.Host, *model.Route) bool, sortValueOf func(traffic.Figures) float64, limit int,
+) (hits []Hit, total int) {
 	// Only the matches with a positive sort value, such as a request rate above 0, need sorting.
 	var ranked, unranked []Hit
 	for _, h := range t.Model.Hosts {
@@ -61,7 +71,7 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 			continue
 		}
 		matchesQuery := func(r *model.Route) bool {
-			if !m.matches(h, r) {
+			if !matches(h, r) {
 				return false
 			}
 			if !q.Troubled {
@@ -89,7 +99,7 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 	}
 	slices.SortStableFunc(ranked, func(a, b Hit) int { return cmp.Compare(b.sortValue, a.sortValue) })
 	hits = append(ranked, unranked...)
-	return hits[:min(total, limit)], total, nil
+	return hits[:min(total, limit)], total
 }
 
 // matcher reuses its buffers, so that a search does not allocate for each route.

@@ -3,12 +3,14 @@ package routes
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"headgate/gateway/failure"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
 	"headgate/gateway/routecheck"
+	"headgate/internal/lazyregexp"
 	"headgate/ops/diff"
 	"headgate/sync/telemetry/traffic"
 )
@@ -30,7 +32,8 @@ type Setting struct {
 }
 
 // Find returns the first route with the same host, class, listener, path and conditions as want. If want.Object is set, it must match
-// too. The conditions may be in redacted or in plain form.
+// too. The conditions may be in redacted or in plain form. Their hashes change with each process, so a route of want.Rule whose
+// conditions differ only in the hashes is the second choice.
 func (t Table) Find(want Route) (hit Hit, found bool) {
 	at, known := model.FindHost(t.Model.Hosts, model.HostKey{Name: want.Host, Listener: want.Listener, Class: want.Class})
 	if !known {
@@ -46,9 +49,17 @@ func (t Table) Find(want Route) (hit Hit, found bool) {
 		if sameObject && sameConditions {
 			return hitAt(host, i, newShadowIndex(host)), true
 		}
+		sameRule := want.Rule != "" && want.Rule == route.RuleField()
+		if !found && sameObject && sameRule && withoutHashes(redactedConditions(route)) == withoutHashes(want.When) {
+			hit, found = hitAt(host, i, newShadowIndex(host)), true
+		}
 	}
-	return Hit{}, false
+	return hit, found
 }
+
+var hashOfCondition = lazyregexp.New(`\[redacted [0-9a-f]+\]`)
+
+func withoutHashes(conditions string) string { return hashOfCondition.ReplaceAllString(conditions, "") }
 
 // Detail describes a route. It leaves Detail.Settings empty; call Settings for them.
 func (t Table) Detail(hit Hit) Detail {
@@ -104,6 +115,10 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 			alreadyShown := s.Name == "backend" || s.Name == "from" // Route has the backend and the source
 			if s.Default || s.Secret || alreadyShown {
 				continue
+			}
+			// A diff identifies a snippet's directive by its effect, in brackets, and has the origin as the value.
+			if effect, isDirective := strings.CutPrefix(s.Name, "["); isDirective && s.Value != "" {
+				s.Name, s.Value = s.Value, strings.TrimSuffix(effect, "]")
 			}
 			if len(hit.variants) > 1 {
 				s.Name = fmt.Sprintf("backend %d: %s", i+1, s.Name)

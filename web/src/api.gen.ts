@@ -493,6 +493,7 @@ export interface Operations {
       class?: string;
       listener?: string;
       when?: string;
+      rule?: string;
       object?: string;
     };
     body: undefined;
