@@ -190,6 +190,9 @@ test("on a phone, no page or table scrolls sideways, and a button opens the side
   await expect(page.locator("#pages")).toBeHidden();
   await page.locator("#menu").click();
   await expect(page.locator("[aria-current]")).toBeVisible();
+  await firstThreeResults("enable cors");
+  await page.locator('#results a[href*="common-tasks.html#"]').first().click();
+  await expect(page.locator("#pages")).toBeHidden();
 });
 
 test("anchors are those of GitHub, and a broken link stops the build", () => {
