@@ -115,7 +115,11 @@ func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
 	cookie.MaxAge = -1
 	exchange.Header.Add("Set-Cookie", cookie.String())
 	if session, ok := s.Keyring.Check(auth.Session, s.sessionSecret(exchange.Request)); ok {
-		_, err = s.Keyring.Revoke(session.Name)
+		entry := audit.Entry{Who: exchange.Caller.Name, Action: "logOut"}
+		if _, err = s.Keyring.Revoke(session.Name); err != nil {
+			entry.Error = err.Error()
+		}
+		s.Trail.Record(ctx, entry)
 	}
 	return api.None{}, err
 }

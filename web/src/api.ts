@@ -46,7 +46,7 @@ export async function call<Name extends keyof Api>(name: Name, input: Input<Name
 export const refresh = () => dispatchEvent(new Event("refresh"));
 
 export interface Live<T> {
-  /** The last answer. It stays while the daemon is away, and until other input is answered. */
+  /** The last answer. It stays while the daemon is away, and until other input is answered or fails. */
   data?: T;
   /** Why the daemon refused the last question. */
   error?: string;
@@ -58,6 +58,7 @@ export interface Live<T> {
 export function useLive<Name extends keyof Api & `GET ${string}`>(name: Name, input: Input<Name> = {}): Live<Answer<Name>> {
   const [live, setLive] = useState<Live<Answer<Name>>>({});
   const question = JSON.stringify(input);
+  const answered = useRef("");
   useLayoutEffect(() => {
     let current: AbortController | undefined;
     let timer = 0;
@@ -74,8 +75,10 @@ export function useLive<Name extends keyof Api & `GET ${string}`>(name: Name, in
       const answer = await call(name, JSON.parse(question), mine.signal).catch((error: ApiError) => error);
       if (current !== mine) return;
       current = undefined;
+      if (!(answer instanceof ApiError)) answered.current = question;
+      const isSameQuestion = answered.current === question;
       if (!(answer instanceof ApiError)) setLive({ data: answer, status: 200 });
-      else if (answer.status === 0) setLive(({ data }) => ({ data, status: 0 }));
+      else if (answer.status === 0) setLive(({ data }) => ({ data: isSameQuestion ? data : undefined, status: 0 }));
       else setLive({ error: answer.message, status: answer.status });
       clearTimeout(timer);
       timer = window.setTimeout(askIfVisible, pollMs);

@@ -1,18 +1,28 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { call, refresh, useLive } from "./api";
+import { call, refresh, useLive, useTask } from "./api";
 import type { OverviewOverview } from "./api.gen";
 import icon from "./icon.svg";
 import { Keys, useKeys } from "./keys";
-import { linkTo, usePlace } from "./location";
+import { linkTo, replaceParams, usePlace } from "./location";
 import { Page, sections } from "./pages";
 import { SignIn } from "./pages/sign-in";
 import { Badge, Failure, Moment, Notice } from "./parts/basics";
 import { ConfirmProvider } from "./parts/confirm";
 import { toggleTheme } from "./theme";
+import { rememberView } from "./wanted-view";
 
 export function App() {
   const { page, params } = usePlace();
   const { data, error, status } = useLive("GET /overview", page === "" && params.host ? { query: { host: params.host } } : {});
+  const hadSession = useRef(false);
+  hadSession.current ||= status === 200;
+  useLayoutEffect(() => {
+    if (status === 401 && !hadSession.current && page) rememberView();
+  }, [status, page]);
+  // The daemon refuses a host that is not in its group, and the link should still lead to the overview.
+  useLayoutEffect(() => {
+    if (status === 400 && page === "" && params.host) replaceParams({ host: undefined, unknownHost: params.host });
+  }, [status, page, params.host]);
   if (status === 401) return <SignIn />;
   return <Frame overview={data} error={error} away={status === 0} />;
 }
@@ -21,6 +31,7 @@ function Frame({ overview, error, away }: { overview: OverviewOverview | undefin
   const place = usePlace();
   const session = useLive("GET /session").data;
   const [help, setHelp] = useState(false);
+  const [signOut, startSignOut] = useTask<unknown>();
   useKeys(setHelp);
   useReloadAfterUpgrade(overview?.version);
 
@@ -58,14 +69,20 @@ function Frame({ overview, error, away }: { overview: OverviewOverview | undefin
           <button
             type="button"
             title={session && `${session.name}, ${session.role}`}
-            onClick={() => call("DELETE /session").then(refresh, refresh)}
+            onClick={() => startSignOut(() => call("DELETE /session")).then(refresh)}
           >
             Sign out
           </button>
         </div>
       </header>
       <main class={away ? "stack stale" : "stack"}>
+        <Failure
+          error={signOut.error && `You are still signed in. ${signOut.error} Sign out again later, or delete this site's cookies.`}
+        />
         <Failure error={error} />
+        {place.params.unknownHost && (
+          <Notice tone="warn">The group has no traffic statistics of a host named “{place.params.unknownHost}”.</Notice>
+        )}
         {away ? <DaemonAway since={overview?.time} /> : overview && <SourceAway source={overview.source} />}
         <Page {...place} overview={overview} away={away} />
       </main>

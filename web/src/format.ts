@@ -34,3 +34,5 @@ export function bytes(n: number): string {
 }
 
 export const fullName = ({ namespace, name }: { namespace: string; name: string }) => (namespace ? `${namespace}/${name}` : name);
+
+export const utcDay = (time: string) => `${new Date(time).toISOString().slice(0, 10)} UTC`;

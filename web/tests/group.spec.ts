@@ -73,6 +73,16 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
 
   await test.step("a host that is down stays in the count, even if its figures were never fetched", async () => {
     await second.stop();
+    await page.goto(`${gateway.url}#/vips`);
+    await owned("edge1");
+    await page.goto(`${gateway.url}#/vips?q=edge2`);
+    await expect(card(page, "Moves")).toContainText("192.0.2.10 edge2 →");
+    await expect(vip).toBeVisible();
+    await follow(page, "Overview");
+    await expect(card(page, "VIPs")).not.toContainText("edge2");
+    await page.getByRole("button", { name: "Drain" }).press("Enter");
+    await expect(page.getByRole("dialog")).toContainText("cannot be expected to move");
+    await page.keyboard.press("Escape");
     await gateway.restartDaemon();
     await gateway.signIn(page);
     await eventually(async () => {

@@ -1,7 +1,7 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 import { call, useTask } from "../api";
 import type { DifferenceReport, ExplainExplanation } from "../api.gen";
-import { parseRequest } from "../curl";
+import { parseRequest, type Question } from "../curl";
 import { count } from "../format";
 import { linkTo } from "../location";
 import { Card, Failure, Heading, Notice } from "../parts/basics";
@@ -25,11 +25,22 @@ export function Ask({ params }: View) {
   );
 }
 
-async function explain(request: string, client: string) {
+const quoted = (word: string) => `'${word.replaceAll("'", `'\\''`)}'`;
+const isHost = (header: string) => /^host:/i.test(header);
+
+/** Other headers than Host stay out of the link and the browser's history, because they may hold credentials. */
+function requestForLink({ method = "GET", url = "", header }: Question): string {
+  const host = header?.find(isHost);
+  if (host) return `curl ${method === "GET" ? "" : `-X ${quoted(method)} `}-H ${quoted(host)} ${quoted(url)}`;
+  return method === "GET" ? url : `${method} ${url}`;
+}
+
+async function explain(request: string, client: string, omittedBefore?: string) {
   const question = parseRequest(request);
   const answer = await call("POST /explain", { body: { ...question, client: client.trim() } });
-  // Headers stay out of the link and the browser's history: they may hold credentials.
-  const link = linkTo("ask", { request: question.method === "GET" ? question.url : `${question.method} ${question.url}`, client });
+  const names = question.header?.filter((line) => !isHost(line)).map((line) => line.split(":")[0]);
+  const omitted = omittedBefore ?? (names?.length ? `the headers ${names.join(", ")}` : undefined);
+  const link = linkTo("ask", { request: requestForLink(question), client, omitted });
   if (location.hash.startsWith(linkTo("ask"))) history.replaceState(null, "", link);
   return answer;
 }
@@ -37,16 +48,19 @@ async function explain(request: string, client: string) {
 function Explain({ params }: View) {
   const [request, setRequest] = useState("");
   const [client, setClient] = useState("");
+  const [omitted, setOmitted] = useState<string>();
   const [{ busy, data, error }, start] = useTask<ExplainExplanation>();
   useLayoutEffect(() => {
     const { request, client = "" } = params;
     if (!request) return;
     setRequest(request);
     setClient(client);
-    start(() => explain(request, client));
+    setOmitted(params.omitted);
+    start(() => explain(request, client, params.omitted));
   }, [params, start]);
   const submit = (event: Event) => {
     event.preventDefault();
+    setOmitted(undefined);
     start(() => explain(request, client));
   };
   return (
@@ -79,6 +93,9 @@ function Explain({ params }: View) {
         </form>
       </Card>
       <Failure error={error} />
+      {omitted && (
+        <Notice tone="warn">The link leaves out {omitted}, so another rule may answer. Complete the request with curl's options.</Notice>
+      )}
       {data && <Explanation explanation={data} />}
     </div>
   );

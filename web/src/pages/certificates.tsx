@@ -1,6 +1,6 @@
 import { useLive } from "../api";
 import type { CertificatesCertificate as Certificate } from "../api.gen";
-import { count, day, duration } from "../format";
+import { count, duration, utcDay } from "../format";
 import { linkTo } from "../location";
 import { Badge, Card, Failure, Heading, Message, Tags } from "../parts/basics";
 import { Level } from "../parts/problems";
@@ -19,9 +19,9 @@ function expiry({ notAfter, acme }: Certificate) {
         <Badge tone={(acme ? acme.state === "failing" : left < soonMs) ? "warn" : "good"}>in {duration(left)}</Badge>
       )}{" "}
       <time class="soft" dateTime={notAfter} title={notAfter}>
-        {day(new Date(notAfter))}
+        {utcDay(notAfter)}
       </time>
-      {acme?.nextOrder && <div class="soft">next order {day(new Date(acme.nextOrder))}</div>}
+      {acme?.nextOrder && <div class="soft">next order {utcDay(acme.nextOrder)}</div>}
     </>
   );
 }
@@ -90,7 +90,7 @@ export function Certificates({ params }: View) {
   return (
     <>
       <Heading title={counted("Certificates", data?.total)} />
-      <Search params={params} hint="Secret or host" />
+      <Search params={params} hint="Secret, host or name in the certificate" />
       <Failure error={error} />
       <Card>
         <PagedTable page={data} params={params} columns={columns} id={(c) => c.id} empty="No certificate is served." />

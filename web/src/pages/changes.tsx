@@ -61,6 +61,7 @@ export function Changes({ params }: View) {
       <Failure error={error} />
       <Card>
         <PagedTable page={data} params={params} columns={columns} id={(e) => String(e.id)} empty="None since the daemon started." />
+        {params.q && <footer class="soft">A large change is cut to its first 50 objects, and the search finds only those.</footer>}
       </Card>
     </>
   );
@@ -71,7 +72,7 @@ export function Change({ params }: View) {
   if (!change) return <Failure error={error} />;
   // The numbers begin again with each daemon.
   if (params.time && params.time !== change.time) return <Failure error="That change is gone, because the daemon restarted." />;
-  const partial = change.objects > (change.pushes?.filter((push) => push.details?.length).length ?? 0);
+  const partial = change.objects > (change.pushes?.filter((push) => push.action === "remove" || push.details?.length).length ?? 0);
   return (
     <>
       <Heading

@@ -1,12 +1,44 @@
+import { useLive } from "../api";
 import type { ExplainCertificate, ExplainExplanation, ExplainProfile } from "../api.gen";
-import { count, day, fullName, plural } from "../format";
+import { count, fullName, plural, utcDay } from "../format";
 import { linkTo } from "../location";
 import { Badge, Card, Message, Notice, type Parent, type Tone } from "../parts/basics";
 import { Checks, Policies } from "../parts/checks";
 import { Failures } from "../parts/failures";
 import { Problems } from "../parts/problems";
+import { PodState } from "./services";
+
+/** The probe passes authentication untested. Its notes say where, and they respect exempted paths and addresses. */
+const untestedChecks = (e: ExplainExplanation) =>
+  e.filters?.filter((note) => /explain does not (check (passwords|credentials|claims)|ask it)/.test(note)) ?? [];
+
+function lacksPassword(e: ExplainExplanation): boolean {
+  const checks = untestedChecks(e);
+  const onlyPassword = checks.length > 0 && checks.every((note) => note.endsWith("check passwords"));
+  return onlyPassword && !e.request.header?.some((line) => /^authorization:/i.test(line));
+}
+
+function certificateFault({ certificate }: ExplainExplanation): string | undefined {
+  if (certificate?.expired) return "has expired";
+  return certificate && !certificate.fits ? "is not valid for this host" : undefined;
+}
 
 function verdict(e: ExplainExplanation): string {
+  let text = response(e);
+  if (e.outcome !== "error" && untestedChecks(e).length > 0) {
+    const first = lacksPassword(e)
+      ? "401: a password is required. With the right one"
+      : "The client must authenticate, which was not tested. If it does";
+    text = `${first}: ${text}`;
+  }
+  const fault = certificateFault(e);
+  return fault ? `Clients reject the certificate, because it ${fault}. If they ignore that: ${text}` : text;
+}
+
+/** The daemon words its hints for the command line. */
+const forThisPage = (text: string) => text.replaceAll("--client", "the field “Client address”");
+
+function response(e: ExplainExplanation): string {
   switch (e.outcome) {
     case "backend":
       return `Routed to ${e.upstream?.id}.`;
@@ -21,7 +53,8 @@ function verdict(e: ExplainExplanation): string {
 
 /** A request that is routed correctly can still fail at the pods, which explain does not contact. */
 function toneOf(e: ExplainExplanation): Tone {
-  if (e.outcome === "error") return "bad";
+  if (e.outcome === "error" || certificateFault(e) || lacksPassword(e)) return "bad";
+  if (untestedChecks(e).length > 0) return "warn";
   return e.upstream?.troubled?.length || e.failures?.some((f) => f.class !== "routine") ? "warn" : "good";
 }
 
@@ -37,9 +70,26 @@ function Step({ name, children }: Parent & { name: string }) {
 function Handshake({ certificate: c }: { certificate: ExplainCertificate }) {
   return (
     <Step name="Certificate">
-      <a href={linkTo("certificates", { q: c.id })}>{c.id}</a> until {day(new Date(c.notAfter))}{" "}
-      {c.expired && <Badge tone="bad">expired</Badge>} {!c.fits && <Badge tone="bad">not valid for this host</Badge>}
+      <a href={linkTo("certificates", { q: c.id })}>{c.id}</a> until {utcDay(c.notAfter)} {c.expired && <Badge tone="bad">expired</Badge>}{" "}
+      {!c.fits && <Badge tone="bad">not valid for this host</Badge>}
     </Step>
+  );
+}
+
+const shownPods = 10;
+
+function Pods({ upstream }: { upstream: string }) {
+  const pods = useLive("GET /pods", { query: { upstream, limit: shownPods } }).data?.pods;
+  if (!pods) return null;
+  return (
+    <>
+      {pods.items.map((pod) => (
+        <p key={pod.address}>
+          <strong>{pod.name}</strong> {pod.address} <PodState pod={pod} />
+        </p>
+      ))}
+      {pods.total > shownPods && <p class="soft">and {count(pods.total - shownPods)} more</p>}
+    </>
   );
 }
 
@@ -60,10 +110,10 @@ export function Explanation({ explanation: e }: { explanation: ExplainExplanatio
     <>
       <Notice tone={toneOf(e)}>
         <strong>
-          <Message text={verdict(e)} />
+          <Message text={forThisPage(verdict(e))} />
         </strong>
         {e.hints?.map((hint) => (
-          <Message key={hint} text={`\n${hint}`} />
+          <Message key={hint} text={`\n${forThisPage(hint)}`} />
         ))}
       </Notice>
       <Failures failures={e.failures} />
@@ -127,6 +177,7 @@ export function Explanation({ explanation: e }: { explanation: ExplainExplanatio
                 {plural(upstream.peers?.length ?? 0, "pod")} {upstream.algorithm}
               </span>
               {upstream.among && <p class="soft">one of {upstream.among.join(", ")}, by weight</p>}
+              <Pods key={upstream.id} upstream={upstream.id} />
             </Step>
           )}
           {sent && (

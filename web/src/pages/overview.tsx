@@ -9,7 +9,7 @@ import { Clusters } from "../parts/clusters";
 import { Failures } from "../parts/failures";
 import { figureColumns } from "../parts/figures";
 import { type Column, Table } from "../parts/table";
-import { noVips, ownerColumns } from "./vips";
+import { NoVips, ownerColumns } from "./vips";
 
 /** More items would push the charts off a wall display. */
 const fewItems = 3;
@@ -79,7 +79,9 @@ function hostHealth({ grade, state, reason }: OverviewEdgeHost) {
   return (
     <>
       <Badge tone={tones[state] ?? "bad"}>{state}</Badge>{" "}
-      <span class="soft">{reasons ? `grade ${grade?.grade}: ${reasons.join("; ")}` : reason}</span>
+      <span class="soft">
+        <Message text={reasons ? `grade ${grade?.grade}: ${reasons.join("; ")}` : (reason ?? "")} />
+      </span>
     </>
   );
 }
@@ -165,7 +167,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
           title="Edge hosts"
           aside={
             <>
-              {!!vips?.length && (drained ? <Undrain host={host} /> : <Drain host={host} />)}
+              {!!vips?.length && (drained ? <Undrain host={host} /> : <Drain overview={overview} />)}
               <Reload host={host} />
               <LogLevel host={host} />
             </>
@@ -182,7 +184,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
           title="VIPs"
           aside={!!vips?.length && <a href={linkTo("vips")}>All {count(vips.length + overview.moreVips)}, with their moves</a>}
         >
-          <Table rows={vips?.slice(0, fewRows)} columns={ownerColumns} id={(vip) => vip.name} empty={noVips} />
+          <Table rows={vips?.slice(0, fewRows)} columns={ownerColumns} id={(vip) => vip.name} empty={<NoVips />} />
         </Card>
       </div>
       <div class="columns pairs">

@@ -13,10 +13,21 @@ const anyHost = "(any host)";
 const figures = figureColumns((route: RoutesRoute) => route.traffic);
 
 function Name({ route }: { route: RoutesRoute }) {
-  const { host, type, path, listener, when, object, problems, cause, severity } = route;
+  const { host, type, path, listener, when, rule, object, problems, cause, severity } = route;
   return (
     <>
-      <a href={linkTo("routes/one", { host, class: route.class, type, path, listener, when, object: listener && object })}>
+      <a
+        href={linkTo("routes/one", {
+          host,
+          class: route.class,
+          type,
+          path,
+          listener,
+          when,
+          rule: when && rule,
+          object: listener && object,
+        })}
+      >
         {host || anyHost}
         <strong>{path}</strong>
       </a>{" "}
@@ -125,15 +136,17 @@ function exampleUrl({ tls, host, port, type, path }: RoutesRoute): string {
 }
 
 export function Route({ params }: View) {
-  const { host, type, path, listener, when, object } = params;
-  const { data, error } = useLive("GET /route", { query: { host, class: params.class, type, path, listener, when, object } });
+  const { host, type, path, listener, when, rule, object } = params;
+  const { data, error } = useLive("GET /route", { query: { host, class: params.class, type, path, listener, when, rule, object } });
   if (!data) return <Failure error={error} />;
   const { route, certificate, checks, settings, failures } = data;
   return (
     <>
       <Heading title={(route.host || anyHost) + route.path}>
-        <a href={linkTo("ask", { request: exampleUrl(route) })}>Explain a request</a>·
-        <a href={linkTo("changes", { q: route.host })}>Changes of this host</a>
+        <a href={linkTo("ask", { request: exampleUrl(route), omitted: route.when && `the route's conditions (${route.when})` })}>
+          Explain a request
+        </a>
+        ·<a href={linkTo("changes", { q: route.host })}>Changes of this host</a>
       </Heading>
       <Failure error={route.unavailable && `This route ${failure(route)}: ${route.unavailable}`} />
       <Failures failures={failures} />

@@ -39,7 +39,7 @@ const serviceColumns: Column<PeersUpstream>[] = [
   number("Down", (u) => u.down),
   number("Ejected", (u) => u.ejected),
   number("Draining", (u) => u.draining),
-  number("In flight", (u) => u.inFlight),
+  number("In flight", (u) => (u.inFlightUnknown ? undefined : u.inFlight)),
 ];
 
 export function Services({ params }: View) {
@@ -60,12 +60,13 @@ export function Services({ params }: View) {
 
 const tones: Record<string, Tone> = { up: "good", down: "bad", ejected: "bad", unused: "warn", "not ready": "warn" };
 
-function state({ state, why, peer }: PeersPod) {
+export function PodState({ pod: { state, why, peer } }: { pod: PeersPod }) {
+  const answersInMs = peer?.latencyMs || peer?.ewmaMs;
   const notes = [
     why,
     peer?.lastError && `last error: ${peer.lastError.reason}, ${peer.lastError.secondsAgo} s ago`,
     peer && peer.share < 1 && `slow start: ${percent(peer.share)} of its share`,
-    peer?.ewmaMs && `answers in ${latency(peer.ewmaMs)}`,
+    answersInMs && `answers in ${latency(answersInMs)}`,
   ];
   return (
     <>
@@ -87,8 +88,8 @@ const podColumns: Column<PeersPod>[] = [
     ),
   },
   { title: "Node", cell: (pod) => pod.node },
-  { title: "State", cell: state },
-  number("In flight", (pod) => pod.peer?.inFlight),
+  { title: "State", cell: (pod) => <PodState pod={pod} /> },
+  number("In flight", ({ peer }) => (peer?.inFlightUnknown ? undefined : peer?.inFlight)),
   number("Weight", (pod) => pod.peer?.weight),
   number("Failures in a row", (pod) => pod.peer?.failures),
   number("Ejections", (pod) => pod.peer?.ejections),

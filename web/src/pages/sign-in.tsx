@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import { call, refresh, useTask } from "../api";
 import { Card, Command, Failure, Notice } from "../parts/basics";
+import { forgetView } from "../wanted-view";
 
 export function SignIn() {
   const [token, setToken] = useState("");
@@ -10,6 +11,7 @@ export function SignIn() {
     start(async () => {
       await call("POST /session", { body: { token: token.trim() } });
       history.replaceState(null, "", location.pathname + location.hash);
+      forgetView();
       refresh();
     });
   };

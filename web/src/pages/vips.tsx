@@ -5,7 +5,13 @@ import { Move } from "../parts/actions";
 import { Badge, Card, Empty, Failure, Heading, Moment, Since } from "../parts/basics";
 import { type Column, counted, PagedTable, pageOf, Search, Table, type View } from "../parts/table";
 
-export const noVips = "There are no VIPs.";
+const noVips = (unavailable: string | undefined) =>
+  unavailable ? "The VIPs are not known, because the VIP process does not answer." : "There are no VIPs.";
+
+export function NoVips() {
+  const { data } = useLive("GET /vips/owners");
+  return <>{data ? noVips(data.unavailable) : "No data yet."}</>;
+}
 
 export const ownerColumns: Column<OverviewVIP>[] = [
   {
@@ -71,15 +77,19 @@ function Timeline({ moves }: { moves: OverviewVIPMove[] }) {
 
 export function Vips({ params }: View) {
   const { data, error } = useLive("GET /vips/owners");
-  const page = data && pageOf(data.vips, params, (vip) => `${vip.name} ${vip.addresses} ${vip.owner}`);
-  const moves = data?.moves?.filter((move) => !params.q || page?.items.some((vip) => vip.name === move.vip));
+  const search = (hosts: (vip: OverviewVIP) => unknown) =>
+    data && pageOf(data.vips, params, (vip) => `${vip.name} ${vip.addresses} ${hosts(vip)}`);
+  const owned = search((vip) => vip.owner);
+  // A host that is down owns nothing, so its name finds the VIPs that it has lost.
+  const page = owned?.total ? owned : search((vip) => data?.moves?.filter((move) => move.vip === vip.name).map((move) => move.from));
+  const moves = data?.moves?.filter((move) => !params.q || move.from === params.q || page?.items.some((vip) => vip.name === move.vip));
   return (
     <>
-      <Heading title={counted("VIPs", page?.total)} />
+      <Heading title={counted("VIPs", data?.unavailable ? undefined : page?.total)} />
       <Search params={params} hint="Name, address or owner" />
       <Failure error={error ?? data?.unavailable} />
       <Card>
-        <PagedTable page={page} params={params} columns={columns} id={(vip) => vip.name} empty={noVips} />
+        <PagedTable page={page} params={params} columns={columns} id={(vip) => vip.name} empty={noVips(data?.unavailable)} />
       </Card>
       {!!data?.bgp?.length && (
         <Card title="BGP sessions of this host">

@@ -1,16 +1,29 @@
 import { call } from "../api";
-import type { AdminReconfiguration, OverviewVIP } from "../api.gen";
-import { ConfirmButton } from "./confirm";
+import type { AdminReconfiguration, OverviewOverview, OverviewVIP } from "../api.gen";
+import { plural } from "../format";
+import { ConfirmButton, type Outcome } from "./confirm";
 
-export function Drain({ host }: { host: string }) {
-  return (
-    <ConfirmButton
-      label="Drain"
-      question={`Drain ${host}?`}
-      run={async () => (await call("POST /drain")).message}
-      effect="Its VIPs move to other hosts without refusing a connection. Open connections continue through this host for a while."
-    />
+function drainEffect({ host, hosts, vips }: OverviewOverview): string {
+  const isTaker = (name: string) => name !== host && !hosts?.find((h) => h.name === name)?.drained;
+  const stuck = vips?.filter((vip) => vip.owner === host && !vip.candidates?.some((c) => c.eligible && isTaker(c.host))) ?? [];
+  if (stuck.length === 0) {
+    return "Its VIPs move to other hosts without refusing a connection. Open connections continue through this host for a while.";
+  }
+  const names = stuck.map((vip) => vip.name).join(", ");
+  return `${names} cannot be expected to move, because the other hosts are down, drained or not eligible. Stopping this host would cause an outage.`;
+}
+
+/** The host can end up drained although VIPs remain, which the daemon reports either as a result or as a refusal. */
+async function drain(): Promise<Outcome> {
+  const text = await call("POST /drain").then(
+    ({ message }) => message ?? "drained",
+    (error: Error) => /drained, but .*/s.exec(error.message)?.[0] ?? Promise.reject(error),
   );
+  return { text, tone: text.startsWith("drained, but") ? "warn" : "good" };
+}
+
+export function Drain({ overview }: { overview: OverviewOverview }) {
+  return <ConfirmButton label="Drain" question={`Drain ${overview.host}?`} run={drain} effect={drainEffect(overview)} />;
 }
 
 export function Undrain({ host }: { host: string }) {
@@ -49,15 +62,27 @@ export function Accept() {
   );
 }
 
-function reloaded({ reload, restart, restartVIP, pending }: AdminReconfiguration): string {
+function closedRoutes(verb: string, { closed = [], closedCount = 0 }: AdminReconfiguration): string {
+  const more = closedCount > closed.length ? [`and ${closedCount - closed.length} more`] : [];
+  return closedCount > 0 ? [`The reload ${verb} ${plural(closedCount, "route")}:`, ...closed, ...more].join("\n") : "";
+}
+
+async function previewReload(): Promise<Outcome | undefined> {
+  const text = closedRoutes("would close", await call("GET /reload"));
+  return text ? { text, tone: "warn" } : undefined;
+}
+
+function reloaded(result: AdminReconfiguration): Outcome {
+  const { reload, restart, restartVIP, pending } = result;
   const line = (what: string, keys: string[] | null) => (keys?.length ? `${what}: ${keys.join(", ")}` : "");
-  const lines = [
-    line("In force now", reload),
+  const warnings = [
     line("Needs `systemctl restart headgate`", restart),
     line("Needs `systemctl restart headgate-vip`", restartVIP),
     pending,
-  ];
-  return lines.filter(Boolean).join("\n") || "The configuration has not changed.";
+    closedRoutes("has closed", result),
+  ].filter(Boolean);
+  const text = [line("In force now", reload), ...warnings].filter(Boolean).join("\n");
+  return { text: text || "The configuration has not changed.", tone: warnings.length > 0 ? "warn" : "good" };
 }
 
 export function Reload({ host }: { host: string }) {
@@ -66,6 +91,7 @@ export function Reload({ host }: { host: string }) {
       label="Reload"
       question={`Reload the configuration of ${host}?`}
       effect="The daemon reads its configuration file again. If the file has an error, nothing changes."
+      preview={previewReload}
       run={async () => reloaded(await call("POST /reload"))}
     />
   );
@@ -77,6 +103,7 @@ export function LogLevel({ host }: { host: string }) {
       label="Set log level"
       question={`Set the log level of the daemon on ${host}?`}
       effect="The new level lasts until the next reload or restart."
+      preview={async () => ({ text: `The present level is ${(await call("GET /log-level")).level}.`, tone: "idle" })}
       choices={["debug", "info", "warn", "error"]}
       run={async (level) => `The log level is ${(await call("PUT /log-level", { body: { level } })).level}.`}
     />

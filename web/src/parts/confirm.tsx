@@ -1,8 +1,13 @@
 import { createContext } from "preact";
-import { useContext, useState } from "preact/hooks";
+import { useContext, useLayoutEffect, useState } from "preact/hooks";
 import { refresh, useTask } from "../api";
-import { Failure, Message, Notice, type Parent } from "./basics";
+import { Failure, Message, Notice, type Parent, type Tone } from "./basics";
 import { Dialog } from "./dialog";
+
+export interface Outcome {
+  text: string;
+  tone: Tone;
+}
 
 interface Action {
   label: string;
@@ -10,8 +15,10 @@ interface Action {
   effect: string;
   /** Values of which the user picks one, beginning with the default. */
   choices?: string[];
-  /** Returns what happened, as a sentence. */
-  run: (choice: string) => Promise<string | undefined>;
+  /** Returns what the user should know before confirming. If it fails, the action can still be tried. */
+  preview?: () => Promise<Outcome | undefined>;
+  /** Returns what happened. A plain sentence means success. */
+  run: (choice: string) => Promise<string | Outcome | undefined>;
 }
 
 const Confirm = createContext<((action: Action) => void) | undefined>(undefined);
@@ -40,7 +47,13 @@ export function ConfirmButton(action: Action) {
 }
 
 function Confirmation({ action, onClose }: { action: Action; onClose: () => void }) {
-  const [{ busy, data, error }, start] = useTask<string>();
+  const [{ busy, data, error }, start] = useTask<string | Outcome>();
+  const [{ data: preview }, startPreview] = useTask<Outcome | undefined>();
+  useLayoutEffect(() => {
+    if (action.preview) startPreview(action.preview);
+  }, [action, startPreview]);
+  const outcome: Outcome | undefined = typeof data === "string" ? { text: data, tone: "good" } : data;
+  const shown = busy || error ? undefined : (outcome ?? preview);
   const [choice, setChoice] = useState(action.choices?.[0] ?? "");
   return (
     <Dialog title={action.question} onClose={onClose}>
@@ -53,9 +66,9 @@ function Confirmation({ action, onClose }: { action: Action; onClose: () => void
         </select>
       )}
       <Failure error={error} />
-      {data && (
-        <Notice tone="good">
-          <Message text={data} />
+      {shown && (
+        <Notice tone={shown.tone}>
+          <Message text={shown.text} />
         </Notice>
       )}
       <div class="row">
