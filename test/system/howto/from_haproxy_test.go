@@ -113,7 +113,7 @@ func (h *host) cutPower(hosts ...string) {
 	for _, name := range hosts {
 		h.mustRun("ssh " + name + " " + shell.Quote(`set -e
 			pids=$(cat /run/{headgate,headgate-vip,headgate/nginx}.pid)
-			for pid in $pids; do pids+=" $(cat /proc/$pid/task/*/children)"; done
+			for pid in $pids; do pids+=" $(cat /proc/$pid/task/*/children 2>/dev/null || true)"; done # a thread may have ended
 			kill -KILL $pids
 			for pid in $pids; do while [ -e /proc/$pid ]; do sleep 0.05; done; done
 			rm -r /run/headgate*
