@@ -128,7 +128,7 @@ func repositories() []fileJob {
 			name:   name,
 			shared: map[string]string{"base/kustomization.yaml": "resources: [app.yaml]\n", "base/app.yaml": base + service(sharedName)},
 			perRoute: map[string]string{"tenants/t<n>/kustomization.yaml": fmt.Sprintf("resources: [../../base]\nnamespace: t<n>\n"+
-				"patches: [{target: {kind: %s}, patch: '[{op: replace, path: %s, value: %s}]'}]\n", kind, hostField, ownHost)},
+				`patches: [{target: {kind: %s}, patch: '[{"op": "replace", "path": %q, "value": %q}]'}]`, kind, hostField, ownHost)},
 		}}
 	}
 	hosts := servedShapes()[0]

@@ -29,7 +29,7 @@ func siteCommands() []string {
 		"diff" + findings, "check" + findings, "doctor" + findings, "reload", "log-level", "token list", "dashboard",
 		"support-bundle --out bundle<run>.tar.gz", "backup --out backup<run>.tar.gz",
 		"apply extra --filename extra.yaml", "get", "get extra", "rollback extra", "delete extra --dry-run",
-		"compare --old http://" + httpAddress + " --new http://" + httpAddress + " --host app1.test --rate 10000" + findings,
+		"compare --old http://" + httpAddress + " --new http://" + httpAddress + " --host app0.test --rate 10000" + findings,
 	}
 }
 
