@@ -83,8 +83,8 @@ func TestAPIResponses(t *testing.T) {
 	t.Run("are those of the commands", func(t *testing.T) {
 		for _, c := range []struct{ command, route, body, fields string }{
 			{"status", "GET /status", "", "pid source counts problems certificates"},
-			{"peers", "GET /peers", "", "upstreams"},
-			{"peers default/web", "GET /peers/default%2Fweb", "", "upstream"},
+			{"backends", "GET /peers", "", "upstreams"},
+			{"backends default/web", "GET /peers/default%2Fweb", "", "upstream"},
 			{"reach", "GET /reach", "", "services"},
 			{"explain http://a.test/x", "POST /explain", `{"url": "http://a.test/x"}`, "request"},
 			{"reload --dry-run", "GET /reload", "", "file reload done"},
