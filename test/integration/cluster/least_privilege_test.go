@@ -23,7 +23,6 @@ import (
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 	"headgate/test/kit/apiserver"
-	"headgate/test/kit/markdown"
 	"headgate/test/kit/product"
 )
 
@@ -319,9 +318,14 @@ func (f leastPrivilegeFixture) usersCanAccessEdgePolicies(t *testing.T) {
 		t.Errorf("the role view gets the verbs %v", verbs)
 	}
 
-	// The page's last code block is the example role, for the group shop-team in the namespace shop.
-	blocks, _ := markdown.Split(product.Read(t, "../../../docs/operations/cluster-access.md"))
-	f.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\n"+blocks[len(blocks)-1].Text)
+	// The page's role is for the namespace shop, and its command binds the role to the group shop-team.
+	f.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\n"+firstYAMLBlock(t, "applications/teams.md")+`---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {namespace: shop, name: edit-edge}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: edit-edge}
+subjects: [{apiGroup: rbac.authorization.k8s.io, kind: Group, name: shop-team}]
+`)
 	config := f.Config()
 	config.Impersonate = rest.ImpersonationConfig{UserName: "ann", Groups: []string{"shop-team"}}
 	for namespace, allowed := range map[string]bool{"shop": true, "default": false} {
