@@ -5,15 +5,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"reflect"
 	"strings"
 
 	"headgate/api"
 	"headgate/api/admin"
 	"headgate/config"
 	"headgate/gateway/closure"
-	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
+	"headgate/ops/diff"
 )
 
 const (
@@ -73,7 +72,7 @@ func (rl *reloader) addClosedRoutes(ctx context.Context, next config.Config, rep
 	}
 	current := rl.env.active.Load()
 	reloaded := rl.translator.restore(configAfterReload(current.yamlSettings(), next), current.configMap.Kept, current.included)
-	if sameOptions(current.options, reloaded.options) {
+	if diff.SameOptions(current.options, reloaded.options) {
 		return nil
 	}
 	state, err := rl.syncer.appliedState(ctx)
@@ -92,11 +91,6 @@ func (rl *reloader) addClosedRoutes(ctx context.Context, next config.Config, rep
 		report.MissingPolicies = append(report.MissingPolicies, policy.String())
 	}
 	return nil
-}
-
-func sameOptions(a, b compose.Options) bool {
-	a.ProfileName, b.ProfileName = nil, nil // Functions are never deeply equal.
-	return reflect.DeepEqual(a, b)
 }
 
 // withNewPolicies adds the policies that have arrived since the last pass, because a script may create one right before it reloads.

@@ -3,6 +3,7 @@ package diff
 import (
 	"encoding/json"
 	"fmt"
+	"reflect"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
@@ -15,6 +16,12 @@ import (
 // because the receiver has the same function and sets it again.
 type Options struct {
 	compose.Options
+}
+
+// SameOptions reports whether two builders with these options would give the same results.
+func SameOptions(a, b compose.Options) bool {
+	a.ProfileName, b.ProfileName = nil, nil // Functions are never deeply equal, and this one is always the same.
+	return reflect.DeepEqual(a, b)
 }
 
 // sentOptions is the JSON form of Options. Options.Sources is a list of interface values, which JSON cannot decode. So each type of source

@@ -87,12 +87,6 @@ func (w *workspace) build(objects *snapshot.Snapshot, now time.Time, checkRegexe
 	return result
 }
 
-func (w *workspace) hasOptions(options compose.Options) bool {
-	own := w.options
-	own.ProfileName, options.ProfileName = nil, nil // Functions are never equal, and this one is always the same.
-	return reflect.DeepEqual(own, options)
-}
-
 // startFromServed leaves in c.workspace a builder that has just built the objects that the daemon serves. It returns false if there is
 // none.
 //
@@ -102,7 +96,7 @@ func (c *comparison) startFromServed(ctx context.Context, options compose.Option
 	if c.current.Objects == nil || c.current.BuilderState == nil {
 		return false
 	}
-	if w := c.workspace; w != nil && w.hasOptions(options) {
+	if w := c.workspace; w != nil && SameOptions(w.options, options) {
 		if state, built := c.buildServed(ctx, now); built && c.agreesWithDaemon(state) {
 			return true
 		}
