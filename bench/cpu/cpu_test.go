@@ -251,9 +251,10 @@ func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
 func TestScrapesAreComparedBySeries(t *testing.T) {
 	reference := parseSeries([]byte(`sent{host="a",ingress="b"} 1e+06`))
 	for text, same := range map[string]bool{
-		`sent{ingress="b",host="a"} 1000000`: true,
-		`sent{host="a",ingress="b"} 7`:       false,
-		`sent{host="c",ingress="b"} 1e+06`:   false,
+		`sent{ingress="b",host="a"} 1000000`:             true,
+		`sent{host="a",ingress="b",namespace="c"} 1e+06`: true,
+		`sent{host="a",ingress="b"} 7`:                   false,
+		`sent{host="c",ingress="b"} 1e+06`:               false,
 	} {
 		if err := checkSameSeries(parseSeries([]byte(text)), reference); (err == nil) != same {
 			t.Errorf("%s: %v", text, err)
