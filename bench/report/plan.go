@@ -19,16 +19,18 @@ func plan() []benchmark {
 	// measured for headgate. -rivals says the same for keepalived.
 	const vip = "bin/bench-vip -router= "
 	return []benchmark{
-		{"site", cpu + "-pairs 2 -only 'site_haproxy,site_haproxy3,site_nginx,site_traefik?,site_caddy?,site_mixed,site_protected'"},
+		// The proxies of the web site are close to each other, and one start can be off by more than their difference.
+		{"site", cpu + "-starts 6 -seconds 2 " +
+			"-only 'site_haproxy,site_haproxy3,site_nginx,site_traefik?,site_caddy?,site_mixed,site_protected'"},
 		// HAProxy 3 brings the faster OpenSSL of Debian 13. In this row, headgate has it too.
-		{"site_debian13", cpu + `-pairs 2 -only site_haproxy3 -nginx "$(scripts/debian-nginx.sh trixie)"`},
+		{"site_debian13", cpu + `-starts 6 -seconds 2 -only site_haproxy3 -nginx "$(scripts/debian-nginx.sh trixie)"`},
 		{"vip", vip + "-keepalived=false -repeats 3 -events 'planned_stop|link_down|silent_cut|proxy_dead|proxy_hung'"},
 		{"keepalived", vip + "-repeats 0 -rivals 1 -events 'planned_stop|link_down|proxy_dead'"},
 		{"owner", vip + "-fault-repeats 3 -fault-labs 2 -events '^faults/.*/(power_loss|owner_paused_2500ms)$'"},
 		{"busy", vip + "-keep-flows 20s -events '^busy/.*/owner_(paused_2500ms|isolated)'"},
 		{"storm", "bin/bench-cpu -scenario failover-storm -pairs 2"},
 		{"tail", "bin/bench-cpu -scenario tail-latency -pairs 5"},
-		{"scrape", "bin/bench-cpu -scenario scrape -pairs 3"},
+		{"scrape", "bin/bench-cpu -scenario scrape -pairs 15"},
 		{"memory", "bin/bench-idle -memory"},
 		{"propagation", "bin/bench-propagation -events 100"},
 		{"rollout", "bin/bench-rollout -requests 50000"},
