@@ -129,6 +129,7 @@ func (p *Process) awaitFitSuccessors(ctx context.Context, order vipclient.Order)
 
 // A marker file (p.paths.Drained) keeps the host drained across restarts.
 func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) {
+	const staysDrained = "do not stop this host yet; it stays marked as drained until 'headgate undrain'"
 	statusBeforeDrain := p.groupStatus()
 	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil {
 		return "", fmt.Errorf("record that the host is drained: %w", err)
@@ -137,11 +138,11 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 		return "", err
 	}
 	if !p.awaitStatus(ctx, isDrained) {
-		return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it",
-			strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
+		return "", fmt.Errorf("%s is still here after %s, because no other host took it; %s",
+			strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout, staysDrained)
 	}
 	if err := p.routers.sessions.Flush(ctx); err != nil {
-		return "", fmt.Errorf("drained, but a router may still send traffic here: %w", err)
+		return "", fmt.Errorf("a router may still send traffic here: %w; %s", err, staysDrained)
 	}
 	notes, err := p.floating.finishDrain(ctx, statusBeforeDrain) // Without a hook, p.floating is nil, and the call does nothing.
 	if err != nil {
