@@ -109,6 +109,9 @@ export const basicQuestions = [
   { query: "does it work with cilium", answer: /#supported-cnis/ },
   { query: "disable TLS 1.2", answer: /#tls-versions/ },
   { query: "change the default certificate", answer: /#change-the-default-certificate/ },
+  { query: "password protect my site", answer: /#basic-authentication|#require-a-password/ },
+  { query: "check my ingress before deploying", answer: /validation\.html|#headgate-lint/ },
+  { query: "zero downtime deployment 502 during rollout", answer: /rolling-updates|#rollouts/ },
 ];
 
 // A model wrote these in the words of people who know ingress-nginx, MetalLB or keepalived.
@@ -132,9 +135,6 @@ export const furtherQuestions = [
   { query: "tcp and udp on the same ip", answer: /#share-one-ip/ },
   { query: "metallb on hetzner cloud", answer: /floating-ips.html/ },
   { query: "change the ip range of metallb", answer: /#address-pools/ },
-  { query: "password protect my site", answer: /#basic-authentication|#require-a-password/ },
-  { query: "check my ingress before deploying", answer: /validation\.html|#headgate-lint/ },
-  { query: "zero downtime deployment 502 during rollout", answer: /rolling-updates|#rollouts/ },
   { query: "bgp md5 password", answer: /#bgp-peers/ },
   { query: "does metallb support ipv6", answer: /ipv6.html($|#dual)/ },
   { query: "Ingress nginx returns 404 default backend", answer: /#404/ },
