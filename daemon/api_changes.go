@@ -26,6 +26,10 @@ type reloadInput struct {
 	Force bool `query:"force" doc:"Apply the file even if it names a missing EdgePolicy, and so closes routes."`
 }
 
+type acceptInput struct {
+	DeletionOnly bool `query:"deletionOnly" doc:"Confirm a mass deletion or nothing, unlike headgate accept, which also ends a quarantine or switches the cluster."`
+}
+
 type moveInput struct {
 	vipInput
 	Body struct {
@@ -62,8 +66,8 @@ func (srv *apiServer) changeOperations() []api.Operation {
 				return srv.sendVIPCommand(ctx, "release", vipclient.Order{VIP: in.VIP})
 			}),
 		api.Write("accept", "POST /accept", "Confirm that the objects which the loss guard still serves are really gone.",
-			func(context.Context, api.None) (admin.Acceptance, error) {
-				accepted, err := srv.accept()
+			func(_ context.Context, in acceptInput) (admin.Acceptance, error) {
+				accepted, err := srv.accept(in)
 				return accepted, withStatus(http.StatusConflict, err)
 			}),
 		api.Read("previewReload", "GET /reload", "The changes that a reload would make.",
@@ -118,12 +122,15 @@ func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted conf
 }
 
 // accept performs only the first action that applies, so that one `headgate accept` never confirms two things.
-func (srv *apiServer) accept() (result admin.Acceptance, err error) {
+func (srv *apiServer) accept(in acceptInput) (result admin.Acceptance, err error) {
 	heldBack := srv.syncer.applyHeldDeletions()
 	if !heldBack.Since.IsZero() {
 		// The deleted routes will disappear in a moment. The health report would warn about that sudden loss, so tell it to expect one.
 		srv.reporter.symptoms.dismissLosses(acceptGracePeriod)
 		return admin.Acceptance{Held: assemble.Held(heldBack)}, nil
+	}
+	if in.DeletionOnly {
+		return result, nil
 	}
 	result.Endpoints = srv.components.quarantine.Accept()
 	if result.Endpoints > 0 {

@@ -41,7 +41,9 @@ type routesQuery struct {
 // Routes that were restored from disk lack their settings.
 func (rp *reporter) routeTable() (t routes.Table, hasSettings bool) {
 	result, hasSettings := rp.syncer.latestResult()
-	return routes.Table{Model: result.Model, Problems: result.Problems, Traffic: rp.telemetry.traffic.Route}, hasSettings
+	return routes.Table{
+		Model: result.Model, Problems: result.Problems, Traffic: rp.telemetry.traffic.Route, Salt: rp.env.machine.Certificate.Salt,
+	}, hasSettings
 }
 
 func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.Route], error) {
@@ -64,7 +66,6 @@ type routeQuery struct {
 	Class    string `query:"class" doc:"For a route of an Ingress class with addresses of its own, as in the list of routes."`
 	Listener string `query:"listener" doc:"For a route of a Gateway, as in the list of routes."`
 	When     string `query:"when" doc:"Likewise."`
-	Rule     string `query:"rule" doc:"Likewise. It identifies the route after a restart, which changes the hashes in when."`
 	Object   string `query:"object" doc:"namespace/name, where several objects have the same match."`
 }
 
@@ -73,7 +74,7 @@ func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail,
 	pathType := cmp.Or(model.PathType(in.Type), model.PathPrefix)
 	hit, found := table.Find(routes.Route{
 		Host: model.HostName(in.Host), Listener: model.ListenerID(in.Listener), Type: pathType, Path: in.Path, When: in.When, Object: in.Object,
-		Class: model.ClassName(in.Class), Rule: in.Rule,
+		Class: model.ClassName(in.Class),
 	})
 	if !found {
 		wanted := fmt.Sprintf("the %s path %q", pathType, in.Path)

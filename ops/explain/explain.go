@@ -86,7 +86,10 @@ type Explanation struct {
 	Policies []string           `json:"policies,omitempty"`
 	Checks   []routecheck.Check `json:"checks,omitempty"`
 	// Filters say what annotations such as enable-cors do to the request.
-	Filters  []string  `json:"filters,omitempty"`
+	Filters []string `json:"filters,omitempty"`
+	// Untested lists the authentication that the outcome assumes to succeed: "password" for auth-secret, "credentials" and "claims" for
+	// an EdgePolicy, and "server" for an external authentication server. A check from which the request is exempt is left out.
+	Untested []string  `json:"untested,omitempty"`
 	Location string    `json:"location,omitempty"`
 	Upstream *Upstream `json:"upstream,omitempty"`
 	// Sent is the request as the endpoint would receive it.
@@ -384,6 +387,7 @@ func (e *explainer) addRoute() {
 	e.addRule()
 	e.addProfile(matched)
 	e.Filters = routing.Notes
+	e.Untested = routing.Untested
 	if route := e.modelRoute(); route != nil {
 		e.Policies = route.Policies
 		e.Checks = routecheck.Checks(route)

@@ -4,7 +4,6 @@
 package routes
 
 import (
-	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
 	"slices"
@@ -91,6 +90,8 @@ type Table struct {
 	// Problems are sorted.
 	Problems []problem.Problem
 	Traffic  func(model.HostName, ...model.Source) traffic.Figures
+	// Salt keeps hidden match values from being guessed. Links contain their hashes, so it must stay the same across restarts.
+	Salt string
 	// faults has the most frequent reason of each route whose requests are failing.
 	faults   map[traffic.RouteKey]failure.Reason
 	failures []failure.Summary
@@ -106,7 +107,7 @@ func (t Table) Describe(hit Hit) Route {
 		Class:    host.Class,
 		Type:     route.Match.Path.Type,
 		Path:     route.Match.Path.Value,
-		When:     redactedConditions(route),
+		When:     t.redactedConditions(route),
 		Rule:     route.RuleField(),
 		Kind:     route.Source.Kind,
 		Object:   routecheck.SourceName(route),
@@ -131,13 +132,11 @@ func (t Table) Describe(hit Hit) Route {
 	return out
 }
 
-var redactionSalt = rand.Text() //nolint:gochecknoglobals // must stay the same while the process runs
-
 // redactedConditions formats the route's match conditions, and hides values that may be tokens. Each hidden value becomes a salted
 // hash, so that rules that differ only in such a value can still be told apart.
-func redactedConditions(route *model.Route) string {
+func (t Table) redactedConditions(route *model.Route) string {
 	hider := redact.Hider(func(secret string) string {
-		sum := sha256.Sum256([]byte(redactionSalt + secret))
+		sum := sha256.Sum256([]byte(t.Salt + secret))
 		return fmt.Sprintf("[redacted %x]", sum[:4])
 	})
 	return hider.Conditions(route.Match.When).String()

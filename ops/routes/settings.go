@@ -10,7 +10,6 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
 	"headgate/gateway/routecheck"
-	"headgate/internal/lazyregexp"
 	"headgate/ops/diff"
 	"headgate/sync/telemetry/traffic"
 )
@@ -32,8 +31,7 @@ type Setting struct {
 }
 
 // Find returns the first route with the same host, class, listener, path and conditions as want. If want.Object is set, it must match
-// too. The conditions may be in redacted or in plain form. Their hashes change with each process, so a route of want.Rule whose
-// conditions differ only in the hashes is the second choice.
+// too. The conditions may be in redacted or in plain form.
 func (t Table) Find(want Route) (hit Hit, found bool) {
 	at, known := model.FindHost(t.Model.Hosts, model.HostKey{Name: want.Host, Listener: want.Listener, Class: want.Class})
 	if !known {
@@ -45,21 +43,13 @@ func (t Table) Find(want Route) (hit Hit, found bool) {
 			continue
 		}
 		sameObject := want.Object == "" || want.Object == routecheck.SourceName(route)
-		sameConditions := redactedConditions(route) == want.When || route.Match.When.String() == want.When
+		sameConditions := t.redactedConditions(route) == want.When || route.Match.When.String() == want.When
 		if sameObject && sameConditions {
 			return hitAt(host, i, newShadowIndex(host)), true
 		}
-		sameRule := want.Rule != "" && want.Rule == route.RuleField()
-		if !found && sameObject && sameRule && withoutHashes(redactedConditions(route)) == withoutHashes(want.When) {
-			hit, found = hitAt(host, i, newShadowIndex(host)), true
-		}
 	}
-	return hit, found
+	return Hit{}, false
 }
-
-var hashOfCondition = lazyregexp.New(`\[redacted [0-9a-f]+\]`)
-
-func withoutHashes(conditions string) string { return hashOfCondition.ReplaceAllString(conditions, "") }
 
 // Detail describes a route. It leaves Detail.Settings empty; call Settings for them.
 func (t Table) Detail(hit Hit) Detail {

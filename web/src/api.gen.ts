@@ -129,7 +129,9 @@ export interface Operations {
   accept: {
     method: "POST";
     path: "/accept";
-    query: {};
+    query: {
+      deletionOnly?: boolean;
+    };
     body: undefined;
     response: AdminAcceptance;
   };
@@ -493,7 +495,6 @@ export interface Operations {
       class?: string;
       listener?: string;
       when?: string;
-      rule?: string;
       object?: string;
     };
     body: undefined;
@@ -1183,6 +1184,7 @@ export interface ExplainExplanation {
   policies?: string[];
   checks?: RoutesCheck[];
   filters?: string[];
+  untested?: string[];
   location?: string;
   upstream?: ExplainUpstream;
   sent?: ExplainSent;

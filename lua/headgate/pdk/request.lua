@@ -200,6 +200,14 @@ local function add_modify_methods(request, deps)
         end
     end
 
+    --- Add a line about a check that the dry run of `headgate explain` passes without running it.
+    -- @tparam string kind what the check would test: "password", "credentials", "claims" or "server"
+    function request:note_untested(kind, text)
+        if self.explaining then
+            self.phase.note(text, kind)
+        end
+    end
+
     --- Record why the request fails, in a phase that cannot send a response any more.
     function request.set_reason(_, reason)
         reasons.set(ngx, reason)

@@ -123,9 +123,13 @@ function _M.watch(deps)
         return deps.clients:get(name, config_version)
     end
 
-    local function note(text)
+    local function note(text, untested_kind)
         report.notes = report.notes or {}
         report.notes[#report.notes + 1] = text
+        if untested_kind then
+            report.untested = report.untested or {}
+            report.untested[#report.untested + 1] = untested_kind
+        end
         deps.publish(report)
     end
 

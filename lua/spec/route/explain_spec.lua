@@ -70,6 +70,17 @@ describe("explain", function()
         assert.same({ revision = 7, name = "nobody" }, last_record())
     end)
 
+    it("records the checks that were not run, apart from their wording", function()
+        local recorder, last_record = new_recorder(HOST, {})
+        recorder.router:host("h", ANY_VERSION)
+        recorder.note("first")
+        assert.is_nil(last_record().untested)
+        recorder.note("second", "password")
+        recorder.note("third", "server")
+        assert.same({ "first", "second", "third" }, last_record().notes)
+        assert.same({ "password", "server" }, last_record().untested)
+    end)
+
     it("records the regular expression that matched", function()
         local host = router.build_host({
             name = "r", regex = { { "^/a", 1 } },

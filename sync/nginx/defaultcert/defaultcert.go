@@ -8,6 +8,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -32,6 +33,8 @@ const lifetimeYears = 10
 type Files struct {
 	Certificate, Key string
 	NotAfter         time.Time
+	// Salt is a secret of this host that outlives the process. It is derived from the key, and does not reveal it.
+	Salt string `json:"-"`
 	// SetAsideErr is set if the existing files were unusable. It gives the reason, and the names under which they were kept.
 	SetAsideErr error
 }
@@ -62,8 +65,16 @@ func Ensure(stateDir string, now time.Time) (Files, error) {
 		// An administrator's own certificate has another CommonName, and is kept even after it expires.
 		return generate(files, now)
 	}
-	files.NotAfter = pair.Leaf.NotAfter
+	keyDER, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	if err != nil {
+		return Files{}, fmt.Errorf("encode the key of the default certificate: %w", err)
+	}
+	files.NotAfter, files.Salt = pair.Leaf.NotAfter, deriveSalt(keyDER)
 	return files, nil
+}
+
+func deriveSalt(keyDER []byte) string {
+	return fmt.Sprintf("%x", sha256.Sum256(append([]byte("headgate salt "), keyDER...)))
 }
 
 // generate writes the key first, so that a crash cannot leave a certificate without its key.
@@ -103,7 +114,7 @@ func generate(files Files, now time.Time) (Files, error) {
 	if err := writePEM(files.Certificate, "CERTIFICATE", der, 0o644); err != nil {
 		return Files{}, err
 	}
-	files.NotAfter = template.NotAfter
+	files.NotAfter, files.Salt = template.NotAfter, deriveSalt(keyDER)
 	return files, nil
 }
 

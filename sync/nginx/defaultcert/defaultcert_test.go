@@ -26,6 +26,16 @@ func mustEnsure(t *testing.T, dir string, now time.Time) (Files, []byte) {
 	return files, text
 }
 
+func TestTheSaltOutlivesARestartAndDiffersBetweenHosts(t *testing.T) {
+	dir := t.TempDir()
+	generated, _ := mustEnsure(t, dir, testTime())
+	loaded, _ := mustEnsure(t, dir, testTime())
+	ofAnotherHost, _ := mustEnsure(t, t.TempDir(), testTime())
+	if loaded.Salt != generated.Salt || loaded.Salt == ofAnotherHost.Salt {
+		t.Errorf("the salt is %q at first, %q after a restart, and %q on another host", generated.Salt, loaded.Salt, ofAnotherHost.Salt)
+	}
+}
+
 func TestCertificateIsGeneratedOnceAndReused(t *testing.T) {
 	dir := t.TempDir()
 	files, first := mustEnsure(t, dir, testTime())

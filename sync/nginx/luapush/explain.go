@@ -87,6 +87,8 @@ type RouterView struct {
 	Upstream        *UpstreamView `json:"upstream"`
 	// Notes describe what the route's filters did. If a filter sent the response, the last note says why.
 	Notes []string `json:"notes"`
+	// Untested has the kind of each authentication check that the probe has passed without running it.
+	Untested []string `json:"untested"`
 	// Ambiguity is set if the request was rejected because a backend could interpret it as a request with different access control.
 	// It describes that other interpretation.
 	Ambiguity string `json:"ambiguity"`

@@ -8,6 +8,13 @@ import { type Column, counted, PagedTable, paging, Search, type View } from "../
 
 const soonMs = 14 * 86_400_000;
 
+/** A failed order is retried within minutes or hours, which a date would not show. */
+function NextOrder({ acme }: Certificate) {
+  if (!acme?.nextOrder) return null;
+  const left = Date.parse(acme.nextOrder) - Date.now();
+  return <div class="soft">next order {left > 0 ? `in ${duration(left)}` : "is due"}</div>;
+}
+
 function expiry({ notAfter, acme }: Certificate) {
   if (!notAfter) return <Badge tone="warn">{acme ? "not issued" : "not known"}</Badge>;
   const left = Date.parse(notAfter) - Date.now();
@@ -21,7 +28,6 @@ function expiry({ notAfter, acme }: Certificate) {
       <time class="soft" dateTime={notAfter} title={notAfter}>
         {utcDay(notAfter)}
       </time>
-      {acme?.nextOrder && <div class="soft">next order {utcDay(acme.nextOrder)}</div>}
     </>
   );
 }
@@ -38,6 +44,11 @@ function secret(c: Certificate) {
       {c.acme?.error && (
         <p>
           <Message text={c.acme.error} />
+        </p>
+      )}
+      {c.acme?.note && c.acme.note !== c.acme.error && (
+        <p class="soft">
+          <Message text={c.acme.note} />
         </p>
       )}
       {c.problems?.map((p) => (
@@ -57,6 +68,11 @@ function users(c: Certificate) {
           <a href={linkTo("routes", { q: host })}>{host}</a>
         </div>
       ))}
+      {c.acme?.object && !c.notAfter && (
+        <div>
+          <span class="soft">ordered for</span> <a href={linkTo("routes", { q: c.acme.name })}>{c.acme.object}</a>
+        </div>
+      )}
       <More shown={c.hosts} of={c.hostCount} />
       {c.listeners?.map((id) => (
         <div key={id}>
@@ -71,7 +87,15 @@ function users(c: Certificate) {
 
 const columns: Column<Certificate>[] = [
   { title: "Secret", cell: secret },
-  { title: "Expires", cell: expiry },
+  {
+    title: "Expires",
+    cell: (c) => (
+      <>
+        {expiry(c)}
+        <NextOrder {...c} />
+      </>
+    ),
+  },
   { title: "Used by", cell: users },
   {
     title: "Valid for",

@@ -8,14 +8,10 @@ import { Failures } from "../parts/failures";
 import { Problems } from "../parts/problems";
 import { PodState } from "./services";
 
-/** The probe passes authentication untested. Its notes say where, and they respect exempted paths and addresses. */
-const untestedChecks = (e: ExplainExplanation) =>
-  e.filters?.filter((note) => /explain does not (check (passwords|credentials|claims)|ask it)/.test(note)) ?? [];
-
-function lacksPassword(e: ExplainExplanation): boolean {
-  const checks = untestedChecks(e);
-  const onlyPassword = checks.length > 0 && checks.every((note) => note.endsWith("check passwords"));
-  return onlyPassword && !e.request.header?.some((line) => /^authorization:/i.test(line));
+/** Only a password is sure to come in Authorization. Other checks may accept a cookie or another header. */
+function lacksPassword({ untested, request }: ExplainExplanation): boolean {
+  const onlyPassword = untested?.every((kind) => kind === "password") ?? false;
+  return onlyPassword && !request.header?.some((line) => /^authorization:/i.test(line));
 }
 
 function certificateFault({ certificate }: ExplainExplanation): string | undefined {
@@ -25,7 +21,7 @@ function certificateFault({ certificate }: ExplainExplanation): string | undefin
 
 function verdict(e: ExplainExplanation): string {
   let text = response(e);
-  if (e.outcome !== "error" && untestedChecks(e).length > 0) {
+  if (e.outcome !== "error" && e.untested) {
     const first = lacksPassword(e)
       ? "401: a password is required. With the right one"
       : "The client must authenticate, which was not tested. If it does";
@@ -54,7 +50,7 @@ function response(e: ExplainExplanation): string {
 /** A request that is routed correctly can still fail at the pods, which explain does not contact. */
 function toneOf(e: ExplainExplanation): Tone {
   if (e.outcome === "error" || certificateFault(e) || lacksPassword(e)) return "bad";
-  if (untestedChecks(e).length > 0) return "warn";
+  if (e.untested) return "warn";
   return e.upstream?.troubled?.length || e.failures?.some((f) => f.class !== "routine") ? "warn" : "good";
 }
 

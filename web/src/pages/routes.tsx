@@ -13,21 +13,10 @@ const anyHost = "(any host)";
 const figures = figureColumns((route: RoutesRoute) => route.traffic);
 
 function Name({ route }: { route: RoutesRoute }) {
-  const { host, type, path, listener, when, rule, object, problems, cause, severity } = route;
+  const { host, type, path, listener, when, object, problems, cause, severity } = route;
   return (
     <>
-      <a
-        href={linkTo("routes/one", {
-          host,
-          class: route.class,
-          type,
-          path,
-          listener,
-          when,
-          rule: when && rule,
-          object: listener && object,
-        })}
-      >
+      <a href={linkTo("routes/one", { host, class: route.class, type, path, listener, when, object: listener && object })}>
         {host || anyHost}
         <strong>{path}</strong>
       </a>{" "}
@@ -136,8 +125,8 @@ function exampleUrl({ tls, host, port, type, path }: RoutesRoute): string {
 }
 
 export function Route({ params }: View) {
-  const { host, type, path, listener, when, rule, object } = params;
-  const { data, error } = useLive("GET /route", { query: { host, class: params.class, type, path, listener, when, rule, object } });
+  const { host, type, path, listener, when, object } = params;
+  const { data, error } = useLive("GET /route", { query: { host, class: params.class, type, path, listener, when, object } });
   if (!data) return <Failure error={error} />;
   const { route, certificate, checks, settings, failures } = data;
   return (

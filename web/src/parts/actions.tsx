@@ -13,13 +13,12 @@ function drainEffect({ host, hosts, vips }: OverviewOverview): string {
   return `${names} cannot be expected to move, because the other hosts are down, drained or not eligible. Stopping this host would cause an outage.`;
 }
 
-/** The host can end up drained although VIPs remain, which the daemon reports either as a result or as a refusal. */
+/** A drain also succeeds if VIPs stay because no other host can serve them. Only a host that is known to own none may be stopped. */
 async function drain(): Promise<Outcome> {
-  const text = await call("POST /drain").then(
-    ({ message }) => message ?? "drained",
-    (error: Error) => /drained, but .*/s.exec(error.message)?.[0] ?? Promise.reject(error),
-  );
-  return { text, tone: text.startsWith("drained, but") ? "warn" : "good" };
+  const { message = "Drained." } = await call("POST /drain");
+  const status = await call("GET /vips").catch(() => undefined);
+  const ownsNone = status && !status.vips?.some((vip) => vip.owner === status.host);
+  return { text: message, tone: ownsNone ? "good" : "warn" };
 }
 
 export function Drain({ overview }: { overview: OverviewOverview }) {
@@ -51,13 +50,21 @@ export function Move({ vip }: { vip: OverviewVIP }) {
   );
 }
 
+/** The hold can end while the dialog is open. A plain accept would then confirm something else, such as a switch to another cluster. */
+async function acceptDeletion(): Promise<Outcome> {
+  const { held } = await call("POST /accept", { query: { deletionOnly: true } });
+  return held
+    ? { text: "The deletion is confirmed.", tone: "good" }
+    : { text: "No deletion is held back any more, so nothing was changed.", tone: "idle" };
+}
+
 export function Accept() {
   return (
     <ConfirmButton
       label="Accept"
       question="Confirm the mass deletion?"
       effect="The routes, endpoints and certificates that the source no longer lists stop being served at once. Accept only if they were removed on purpose."
-      run={async () => ((await call("POST /accept")).held ? "The deletion is confirmed." : "There was no mass deletion to confirm.")}
+      run={acceptDeletion}
     />
   );
 }

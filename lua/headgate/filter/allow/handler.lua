@@ -62,7 +62,7 @@ local function rule_matches(policy_conf, rule, r)
     end
     if r.explaining then
         -- A dry run by `headgate explain` has no claims, so assume that they match, and say so in the output.
-        r:note("EdgePolicy " .. policy_conf.policy .. ": the client's claims must match an allow rule, "
+        r:note_untested("claims", "EdgePolicy " .. policy_conf.policy .. ": the client's claims must match an allow rule, "
             .. "or it gets 403; explain does not check claims")
         return true
     end

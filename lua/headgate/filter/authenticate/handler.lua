@@ -214,7 +214,7 @@ end
 local function explain(conf, r)
     for _, policy_conf in ipairs(conf.list) do
         if not r:exempt(policy_conf) then
-            r:note("EdgePolicy " .. policy_conf.policy .. ": the client needs " .. describe_methods(policy_conf)
+            r:note_untested("credentials", "EdgePolicy " .. policy_conf.policy .. ": the client needs " .. describe_methods(policy_conf)
                 .. "; explain does not check credentials")
             for _, authenticator in ipairs(policy_conf.authenticators) do
                 if authenticator.hooks.explain then

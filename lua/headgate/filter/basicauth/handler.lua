@@ -23,7 +23,7 @@ function _M.new(pdk)
             ngx.req.clear_header("Authorization")
             return false
         elseif r.explaining then
-            return r:note("the client must pass " .. (conf.password.digest and "digest" or "basic")
+            return r:note_untested("password", "the client must pass " .. (conf.password.digest and "digest" or "basic")
                 .. " authentication (auth-secret) or gets 401; explain does not check passwords")
         end
         local status, challenge, user_name = check(conf.password, r)

@@ -218,7 +218,7 @@ function _M.new(pdk)
         r:pin_host()
         for _, check in ipairs(conf.checks) do
             if r.explaining then
-                r:note("the authentication server " .. check.to.upstream
+                r:note_untested("server", "the authentication server " .. check.to.upstream
                     .. " must admit the request (ExternalAuth); explain does not ask it")
             elseif run_check(check, r) then
                 return true

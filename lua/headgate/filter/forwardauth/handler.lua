@@ -46,7 +46,7 @@ local function explain(conf, r, auth_client)
         return r:answer(500, "auth-unavailable")
     end
     -- With a password, this note follows that of the basicauth filter. "failing that" then means: if the password is wrong.
-    r:note((password_suffices and "failing that, " or "") .. "the authentication server "
+    r:note_untested("server", (password_suffices and "failing that, " or "") .. "the authentication server "
         .. (external.host or "on this host") .. " must admit the request; explain does not ask it")
     if external.signIn then
         -- Leave out the query of the sign-in URL, which may hold a token.
