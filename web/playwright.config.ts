@@ -5,24 +5,22 @@ const chromium = process.env.PATH?.split(":")
   .map((folder) => `${folder}/chromium`)
   .find(existsSync);
 
+const withExampleComAt = (address: string) => ({
+  ignoreHTTPSErrors: true,
+  launchOptions: {
+    executablePath: chromium,
+    args: ["--disable-gpu", "--no-proxy-server", `--host-resolver-rules=MAP *.example.com ${address}`],
+  },
+});
+
 export default defineConfig({
   testDir: "tests",
   outputDir: "../test-artifacts/playwright",
   projects: [
-    { name: "tests", testMatch: "*.spec.ts" },
+    { name: "tests", testMatch: "*.spec.ts", use: withExampleComAt("127.0.0.1") },
     { name: "manual", testMatch: "manual.browser.ts" },
     { name: "bench", testMatch: "*.bench.ts" },
-    {
-      name: "login",
-      testMatch: "login.browser.ts",
-      use: {
-        ignoreHTTPSErrors: true,
-        launchOptions: {
-          executablePath: chromium,
-          args: ["--disable-gpu", "--no-proxy-server", "--host-resolver-rules=MAP *.example.com 192.0.2.10"],
-        },
-      },
-    },
+    { name: "login", testMatch: "login.browser.ts", use: withExampleComAt("192.0.2.10") },
   ],
   workers: 1,
   maxFailures: 1,

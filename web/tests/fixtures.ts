@@ -1,8 +1,9 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { test as base, expect, type Page } from "@playwright/test";
+import type { Tone } from "../src/parts/basics";
 import { expectAccessible } from "./accessibility";
-import { Gateway } from "./gateway";
+import { eventually, Gateway } from "./gateway";
 import { podPort } from "./manifests";
 
 function gatewayFixture(number: number) {
@@ -24,7 +25,8 @@ export const test = base.extend<{ gateway: Gateway; second: Gateway }>({
     page.on("pageerror", (error) => faults.push(String(error.stack)));
     page.on("console", (message) => /Content.Security.Policy/i.test(message.text()) && faults.push(message.text()));
     page.on("dialog", (dialog) => faults.push(`alert: ${dialog.message()}`) && dialog.dismiss());
-    page.on("request", (request) => request.url().startsWith(gateway.url) || faults.push(request.url()));
+    const isOwn = ({ origin }: URL) => `${origin}/` === gateway.url || origin === gateway.publicUrl;
+    page.on("request", (request) => isOwn(new URL(request.url())) || faults.push(request.url()));
     await use(page);
     if (info.errors.length > 0) console.log(await page.locator("body").innerText());
     expect(faults).toEqual([]);
@@ -45,11 +47,23 @@ export const follow = (page: Page, name: string) => page.getByRole("link", { nam
 /** Spares a test the wait for the next poll, as coming back to the tab does. */
 export const hurry = (page: Page) => page.evaluate(() => dispatchEvent(new Event("visibilitychange")));
 
-/** Confirms the open dialog, and closes it once it shows the outcome. */
-export async function confirm(page: Page, outcome: string | RegExp) {
+/** Waits for an item of the overview's issues, which may be among those that are folded away. */
+export async function issue(page: Page, text: string | RegExp) {
+  const item = card(page, "Attention").getByRole("listitem").filter({ hasText: text }).first();
+  await eventually(async () => {
+    await hurry(page);
+    const more = page.getByRole("button", { name: /^Show \d+ more/ });
+    if (await more.isVisible()) await more.press("Enter", { timeout: 1000 });
+    expect(await item.isVisible(), `an issue with ${text}`).toBe(true);
+  });
+  return item;
+}
+
+/** Confirms the open dialog, and closes it once it shows the outcome in the colour of `tone`. */
+export async function confirm(page: Page, tone: Tone, outcome: string | RegExp) {
   const dialog = page.getByRole("dialog");
   await dialog.locator(".primary").click();
-  await expect(dialog.locator(".notice")).toContainText(outcome);
+  await expect(dialog.locator(`.notice.${tone}`)).toContainText(outcome);
   await page.keyboard.press("Escape");
   await expect(dialog).toHaveCount(0);
 }

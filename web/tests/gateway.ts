@@ -16,6 +16,8 @@ export const eventually = (check: () => Promise<void>) => expect(check).toPass({
 export class Gateway {
   readonly dir = mkdtempSync(`${tmpdir()}/headgate-`);
   readonly url: string;
+  /** The value of dashboard.url. */
+  publicUrl?: string;
   log = "";
   daemon?: ChildProcess;
   private vip?: ChildProcess;
@@ -31,7 +33,8 @@ export class Gateway {
     copyFileSync("../examples/quickstart/ingressclass.yaml", `${this.dir}/manifests/class.yaml`);
   }
 
-  configure(keys: { dashboard?: object; [key: string]: unknown }) {
+  configure(keys: { dashboard?: { url?: string; service?: string; tokens?: object[] }; [key: string]: unknown }) {
+    this.publicUrl = keys.dashboard?.url;
     const config = {
       manifests: [`${this.dir}/manifests`],
       stateDir: `${this.dir}/state`,
@@ -97,8 +100,8 @@ export class Gateway {
   }
 
   /** Opens a one-time link, and returns it. */
-  async signIn(page: Page): Promise<string> {
-    const { url } = JSON.parse(await this.command("dashboard", "-o", "json"));
+  async signIn(page: Page, role = "admin"): Promise<string> {
+    const { url } = JSON.parse(await this.command("dashboard", "--role", role, "-o", "json"));
     await page.goto(url);
     await expect(page.getByRole("region", { name: "Edge hosts" })).toBeVisible();
     return url;

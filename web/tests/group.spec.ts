@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { expect } from "@playwright/test";
-import { card, confirm, follow, hurry, look, row, test } from "./fixtures";
+import { card, confirm, follow, hurry, issue, look, row, test } from "./fixtures";
 import { eventually } from "./gateway";
 import { manifests, service } from "./manifests";
 
@@ -36,6 +36,10 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
       await hurry(page);
       expect(await vip.locator("[data-label=Owner]").allInnerTexts()).toEqual([by]);
     });
+  const undrain = async () => {
+    await card(page, "Edge hosts").getByRole("button", { name: "Undrain" }).press("Enter");
+    await confirm(page, "good", "undrained");
+  };
   await gateway.signIn(page);
   await owned("edge1");
   await expect(card(page, "Edge hosts")).toContainText(/edge2\s*ok/);
@@ -51,16 +55,26 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
   await expect(requests).toContainText("hosts");
 
   await page.getByRole("button", { name: "Drain" }).press("Enter");
-  await confirm(page, /./);
+  await confirm(page, "good", "this host owns no VIP");
   await owned("edge2");
-  await card(page, "Edge hosts").getByRole("button", { name: "Undrain" }).press("Enter");
-  await confirm(page, /./);
+  await undrain();
   await owned("edge1");
+
+  await test.step("a drain fails if the partner is drained too", async () => {
+    await second.command("drain", "--wait", "0s");
+    await expect(card(page, "Edge hosts")).toContainText(/edge2\s*drained/);
+    await page.getByRole("button", { name: "Drain…", exact: true }).press("Enter");
+    await expect(page.getByRole("dialog")).toContainText("cannot be expected to move");
+    await confirm(page, "bad", /^not done: 192\.0\.2\.10.* is still here.*stays marked as drained/);
+    await undrain();
+    await second.command("undrain");
+    await owned("edge1");
+  });
 
   await follow(page, "VIPs");
   await expect(card(page, "Moves")).toContainText(/192\.0\.2\.10 (edge1|nobody) → edge2/);
   await vip.getByRole("button", { name: "Move" }).press("Enter");
-  await confirm(page, /edge2/);
+  await confirm(page, "good", /edge2/);
   await owned("edge2");
   await look(page, "vips");
 
@@ -75,14 +89,16 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
     await second.stop();
     await page.goto(`${gateway.url}#/vips`);
     await owned("edge1");
-    await page.goto(`${gateway.url}#/vips?q=edge2`);
+    await follow(page, "Overview");
+    await (await issue(page, "MemberDown")).getByRole("link", { name: "Details" }).press("Enter");
+    await expect(page.getByRole("searchbox")).toHaveValue("edge2");
     await expect(card(page, "Moves")).toContainText("192.0.2.10 edge2 →");
     await expect(vip).toBeVisible();
     await follow(page, "Overview");
     await expect(card(page, "VIPs")).not.toContainText("edge2");
     await page.getByRole("button", { name: "Drain" }).press("Enter");
     await expect(page.getByRole("dialog")).toContainText("cannot be expected to move");
-    await page.keyboard.press("Escape");
+    await confirm(page, "warn", "no other host can serve");
     await gateway.restartDaemon();
     await gateway.signIn(page);
     await eventually(async () => {

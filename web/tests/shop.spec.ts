@@ -141,10 +141,10 @@ test("a small site", async ({ page, gateway }) => {
     await page.getByRole("button", { name: "Set log level" }).press("Enter");
     await page.getByRole("combobox").selectOption("warn");
     await look(page, "confirmation");
-    await confirm(page, "The log level is warn");
+    await confirm(page, "good", "The log level is warn");
     gateway.configure({ nonsense: true });
     await page.getByRole("button", { name: "Reload" }).press("Enter");
-    await confirm(page, "nonsense");
+    await confirm(page, "bad", "nonsense");
     gateway.configure({});
     await page.goto(`${gateway.url}#/changes/steering`);
     await expect(row(page, "setLogLevel")).toContainText("warn");

@@ -1,12 +1,13 @@
 import { renameSync, rmSync } from "node:fs";
 import { expect } from "@playwright/test";
-import { card, confirm, follow, hurry, row, runFirstPod, test } from "./fixtures";
+import { card, confirm, follow, hurry, issue, row, runFirstPod, test } from "./fixtures";
 import { eventually } from "./gateway";
 import { gatewayApi, ingress, manifests, secret, service } from "./manifests";
 
 runFirstPod();
 
 const users = { apiVersion: "v1", kind: "Secret", metadata: { name: "users", namespace: "shop" }, stringData: { auth: "ann:{PLAIN}open" } };
+const password = { "auth-type": "basic", "auth-secret": "users" };
 const byHeader = (value: string) => ({
   matches: [{ headers: [{ name: "X-Token", value }] }],
   backendRefs: [
@@ -34,7 +35,9 @@ test("the views agree with what clients get", async ({ page, gateway }) => {
     manifests([
       ingress("shop", { "/": "web", "/a": "web", "/b": "web", "/cart": "cart" }, { secretName: "shop" }),
       ingress("quiet", { "/": "quiet", "/zero": "zero" }),
-      ingress("staff", { "/": "web" }, { annotations: { "auth-type": "basic", "auth-secret": "users" } }),
+      ingress("staff", { "/": "web" }, { annotations: password }),
+      ingress("portal", { "/": "web" }, { annotations: { "auth-url": "http://web.shop.svc.cluster.local/auth" } }),
+      ingress("inside", { "/": "web" }, { annotations: { ...password, "whitelist-source-range": "10.0.0.0/8", satisfy: "any" } }),
       ingress("office", { "/": "web" }, { annotations: { "whitelist-source-range": "10.0.0.0/8" } }),
       ingress("late", { "/": "web" }, { secretName: "late" }),
       ingress("other", { "/": "web" }, { secretName: "named" }),
@@ -74,10 +77,17 @@ test("the views agree with what clients get", async ({ page, gateway }) => {
     await expect(main.locator(".notice.bad")).toContainText(/^401/);
     await ask("curl -u ann:open http://staff.example.com/");
     await expect(main.locator(".notice.warn")).toContainText("must authenticate");
+    await ask("http://portal.example.com/");
+    await expect(card(page, "How the request is routed")).toContainText("shop/portal");
+    await expect(main.locator(".notice.warn")).toContainText("must authenticate");
     await ask("https://late.example.com/");
     await expect(main.locator(".notice.bad")).toContainText(/^Clients reject the certificate, because it has expired/);
     await ask("http://office.example.com/");
     await expect(main.locator(".notice.bad")).toContainText("the field “Client address”");
+    await open("ask?request=http://inside.example.com&client=192.0.2.7");
+    await expect(main.locator(".notice.bad")).toContainText(/^401/);
+    await open("ask?request=http://inside.example.com&client=10.0.0.7");
+    await expect(main.locator(".notice.good")).toHaveText("Routed to shop/web/80.");
   });
 
   await test.step("a link keeps Host, and says which headers it leaves out", async () => {
@@ -112,10 +122,16 @@ test("the views agree with what clients get", async ({ page, gateway }) => {
   await test.step("a quiet Service without a ready pod needs attention, unlike one that is scaled to zero", async () => {
     await open("?host=nobody");
     await expect(card(page, "Edge hosts")).toBeVisible();
-    await expect(card(page, "Attention")).toContainText("the Service shop/quiet has pods, but none is ready");
+    await expect(main).toContainText("a host named “nobody”");
+    await issue(page, "the Service shop/quiet has pods, but none is ready");
     const status = await gateway.command("status"); // rejects unless the exit code is 0
     expect(status).toContain("shop/quiet");
     expect(status).not.toContain("shop/zero");
+    await eventually(async () => {
+      expect(await gateway.request("quiet.example.com", "/zero")).toBe(503);
+      await hurry(page);
+      expect(await card(page, "Attention").innerText()).toContain("shop/zero");
+    });
   });
 
   await test.step("dialogs show the present log level, and warn of a restart", async () => {
@@ -131,11 +147,12 @@ test("the views agree with what clients get", async ({ page, gateway }) => {
     await gateway.command("reload");
   });
 
+  let link = "";
   await test.step("a certificate keeps its expiry, and a route its link, across a broken Secret and a restart", async () => {
     await open("routes?q=store");
     await row(page, "store.example.com").nth(1).getByRole("link").first().click();
     await expect(card(page, "Route")).toContainText("spec.rules[1]");
-    const link = page.url();
+    link = page.url();
     await follow(page, "Explain a request");
     await expect(main).toContainText("The link leaves out the route's conditions");
     certificate.stringData["tls.key"] = secret("shop", 90).stringData["tls.key"];
@@ -144,6 +161,8 @@ test("the views agree with what clients get", async ({ page, gateway }) => {
       if (restarts) await gateway.restartDaemon();
       await open("certificates?q=shop/shop");
       await expect(row(page, "shop/shop")).toContainText(/last good certificate.*in 47 h.*Example CA/);
+      await open("");
+      await issue(page, "the certificate shop/shop expires");
       expect(await gateway.command("status")).toContain("the certificate shop/shop expires");
       const metrics = await (await fetch("http://127.0.0.1:9701/metrics")).text();
       expect(metrics).toContain('headgate_build_certificate_expiry_timestamp_seconds{certificate="shop/shop"}');
@@ -154,8 +173,8 @@ test("the views agree with what clients get", async ({ page, gateway }) => {
 
   await test.step("without the daemon, a new search has no rows and a sign-out fails visibly", async () => {
     await open("routes");
-    await expect(page.getByRole("heading", { level: 1 })).toHaveText("Routes 13");
-    expect((await gateway.status()).counts.routes).toBe(13);
+    await expect(page.getByRole("heading", { level: 1 })).toHaveText("Routes 15");
+    expect((await gateway.status()).counts.routes).toBe(15);
     await gateway.stop();
     await page.getByRole("searchbox").fill("staff");
     await expect(row(page, "")).toHaveCount(0);
@@ -163,13 +182,20 @@ test("the views agree with what clients get", async ({ page, gateway }) => {
     await expect(main).toContainText("You are still signed in");
   });
 
-  await test.step("the last good state has as many routes as its list", async () => {
+  await test.step("the last good state has as many routes as its list, and the same links to them", async () => {
     renameSync(`${gateway.dir}/manifests`, `${gateway.dir}/moved`);
     await gateway.start({ lastKnownGood: true });
-    await eventually(async () => expect((await gateway.status()).counts.routes).toBe(13));
+    await eventually(async () => expect((await gateway.status()).counts.routes).toBe(15));
     await page.getByRole("button", { name: "Sign out" }).click();
     await expect(main).toContainText("Sign in to headgate");
     await gateway.signIn(page);
+    await expect(main).toContainText("15 routes ·");
+    await page.goto(link);
+    await expect(card(page, "Route")).toContainText("header x-token=[redacted");
+    await open("routes");
+    await expect(page.getByRole("heading", { level: 1 })).toHaveText("Routes 15");
+    await row(page, "store.example.com").nth(1).getByRole("link").first().click();
+    await expect(page).toHaveURL(link);
     await open("changes/steering");
     await expect(row(page, "logOut")).toBeVisible();
   });
@@ -183,10 +209,13 @@ test("a reload lists the routes that it closes, and absent VIPs are not known", 
   await gateway.start();
   await gateway.signIn(page);
   await expect(card(page, "VIPs")).toContainText("not known");
+  await follow(page, "VIPs");
+  await expect(page.getByRole("main")).toContainText("The VIPs are not known");
+  await follow(page, "Overview");
   gateway.configure({ vip, policies: [{ use: "shop/absent" }] });
   await page.getByRole("button", { name: "Reload" }).press("Enter");
   await expect(page.getByRole("dialog")).toContainText(/would close 1 route.*old\.example\.com/s);
-  await confirm(page, "shop/absent");
+  await confirm(page, "bad", "shop/absent");
   await hurry(page);
   await follow(page, "Routes");
   await follow(page, "old.example.com/");

@@ -4,6 +4,7 @@ package dashboard
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -12,23 +13,22 @@ import (
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
+	"headgate/test/kit/pebble"
 	"headgate/test/kit/product"
 )
 
-var binary string
-
-func TestMain(m *testing.M) { product.Main(m, &binary) }
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // HEADGATE_TEST_GREP selects tests by their title, and HEADGATE_TEST_SCREENSHOTS names a folder for pictures of all pages.
 func TestInChromium(t *testing.T) {
-	netns.Require(t)
+	needs.OrSkip(t, needs.Root(), netns.Isolated())
 	product.DependOnSources(t, "web/src", "web/tests", "web/playwright.config.ts", "web/package-lock.json")
 	needs.OrSkip(t, needs.File("../../../web/node_modules", "make deps"), needs.Programs("chromium"))
 	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project=tests", "--output", t.TempDir(),
 		"--grep", cmp.Or(os.Getenv("HEADGATE_TEST_GREP"), "."))
-	cmd.Dir, cmd.Env = "../../../web", append(os.Environ(), "HEADGATE_TEST_BINARY="+binary)
-	// The Playwright tests of virtual IP addresses start two edge hosts. Each host gets a network namespace of its own, and Chromium gets a
-	// third, because Chromium cancels its requests whenever an address changes in its namespace.
+	cmd.Dir, cmd.Env = "../../../web", append(os.Environ(), startCA(t)...)
+	// The Playwright tests of virtual IP addresses start two edge hosts. Each host gets a network namespace of its own, away from
+	// that of the test, because Chromium cancels its requests whenever an address changes in its namespace.
 	lan := netns.NewLAN(t)
 	for number := 1; number <= 2; number++ {
 		host := labhost.NewEdge(t, "edge").Namespace
@@ -36,11 +36,22 @@ func TestInChromium(t *testing.T) {
 		cmd.Env = append(cmd.Env, fmt.Sprintf("HEADGATE_TEST_NETNS%d=%s", number, namespacePath(t, host)))
 	}
 	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
-	if err := netns.New(t).Start(cmd); err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Wait(); err != nil {
-		t.Fatal(err)
+	product.Must(t, cmd.Run())
+}
+
+// startCA runs an ACME CA and its name server, and returns the variables that tell the Playwright tests where they are. The CA looks for
+// relayed.example.com at 127.0.9.1, for away.example.com at 127.0.9.2, and for any other name at 127.0.0.1.
+func startCA(t *testing.T) (env []string) {
+	const nameServer, defaultCertificateLifetime = "127.0.0.1:8053", 0
+	names := pebble.ServeNames(t, nameServer, "127.0.0.1")
+	names.AddDNSARecord("relayed.example.com", []string{"127.0.9.1"})
+	names.AddDNSARecord("away.example.com", []string{"127.0.9.2"})
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:14000")
+	product.Must(t, err)
+	pebble.DisableDelays()
+	directory, rootPEM := pebble.New(nameServer, defaultCertificateLifetime).Serve(t, listener)
+	return []string{
+		"HEADGATE_TEST_NAME_SERVER=" + nameServer, "HEADGATE_TEST_ACME_DIRECTORY=" + directory, "HEADGATE_TEST_ACME_ROOT=" + string(rootPEM),
 	}
 }
 
