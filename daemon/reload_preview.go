@@ -109,6 +109,7 @@ func withNewPolicies(served, newest *snapshot.Snapshot) *snapshot.Snapshot {
 
 func missingPolicyError(report admin.Reconfiguration) error {
 	examples := report.Closed[:min(len(report.Closed), maxClosedInRefusal)]
-	return fmt.Errorf("%s. Routes that would close: %d, such as %s. They stay open without the policy, until a restart applies the file",
+	// The examples come last, because commands shorten a long message.
+	return fmt.Errorf("%s. The routes stay open without the policy, until a restart applies the file. Routes that would close: %d, such as %s",
 		report.MissingPolicyAdvice(), report.ClosedCount, strings.Join(examples, "; "))
 }
