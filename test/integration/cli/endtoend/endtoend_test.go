@@ -9,10 +9,12 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/httpclient"
@@ -188,6 +190,18 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 		report, _ := g.runStatusCommand()
 		if reloads, ok := report["reloads"].(map[string]any); !ok || len(reloads) != 1 || reloads["first-start"] != 1.0 {
 			t.Errorf("reloads %v", report["reloads"])
+		}
+	})
+	t.Run("the journal names who has changed a route", func(t *testing.T) {
+		patch := []byte(`{"metadata": {"annotations": {"nginx.ingress.kubernetes.io/proxy-read-timeout": "7"}}}`)
+		_, err := cluster.Client.NetworkingV1().Ingresses("shop").
+			Patch(t.Context(), "web", types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "deployer"})
+		product.Must(t, err)
+		// Managers that wrote within one second are listed together.
+		line := regexp.MustCompile(`msg="object changed" .*action=change manager=\S*deployer\S* kind=Ingress object=shop/web `)
+		product.Until(t, "the change is logged", func() bool { return line.MatchString(g.Log.String()) })
+		if count := strings.Count(g.Log.String(), "kind=Ingress object=shop/web "); count != 1 {
+			t.Errorf("%d lines name the Ingress; the first load and the status must cause none", count)
 		}
 	})
 	t.Run("a problem becomes an Event", func(t *testing.T) {

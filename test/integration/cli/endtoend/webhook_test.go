@@ -275,6 +275,20 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 		fmt.Sprintf("---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: ca, namespace: shop}, data: {ca.crt: %q}}", providerCA))
 	expectJWTPolicyStatus(", ca: ca", `api +True +True +True +True +0 `)
 
+	// An edit that closes a route is stored, because an administrator may need it, but kubectl shows the route.
+	expect(apply("---\n"+policy("proxy: {maxBodySize: 1MiB}")), `configured\n$`)
+	expect(apply(strings.Replace(ingress("guarded", "guarded.test", ""), "namespace: shop}",
+		"namespace: shop, annotations: {headgate.io/policies: api}}", 1)), `created\n$`)
+	expectPolicyEdit := func(spec, want string) {
+		t.Helper()
+		product.Eventually(t, func() error {
+			return checkOutput(kubectl("---\n"+policy(spec), "replace", "--validate=false", "--dry-run=server", "-f", "-"), want)
+		})
+	}
+	expectPolicyEdit("authenticate: [{basic: {secret: later}}]",
+		`Warning: this change closes guarded\.test/ of Ingress shop/guarded: .*dry run\)\n$`)
+	expectPolicyEdit("proxy: {maxBodySize: 2MiB}", `^\S+ replaced \(server dry run\)\n$`)
+
 	product.Eventually(t, func() error {
 		metrics := hosts[0].Scrape(t.Context())
 		if metrics.Err != nil {
