@@ -13,10 +13,13 @@ const (
 	// the Services in use. That share is low, because a Service with a single pod is rarely retried.
 	MinRetriedServices = 3
 	minRetriedShare    = 0.25
-	// A Service is in use from minServiceRequests in the traffic window. It has many retries if they reach both of the other thresholds.
+	// A Service is in use from minServiceRequests in the traffic window.
 	minServiceRequests = 10
 	minRetries         = 3
 	minRetryShare      = 0.05
+	// Packet loss causes a retry only on a new connection, and a busy Service opens few. A healthy network has almost no connect timeouts,
+	// so a far lower share of them counts.
+	minConnectTimeoutShare = 0.001
 	// retryGracePeriod outlasts the traffic window, so that one burst, as when a node is drained, is not reported.
 	retryGracePeriod = time.Minute
 )
@@ -36,7 +39,7 @@ func (d *RetryDetector) Observe(now time.Time, services map[string]traffic.Servi
 			continue
 		}
 		inUse++
-		if s.Retries >= minRetries && float64(s.Retries) >= minRetryShare*float64(s.Requests) {
+		if hasManyRetries(s) {
 			retried++
 			sum.Requests += s.Requests
 			sum.Retries += s.Retries
@@ -53,8 +56,15 @@ func (d *RetryDetector) Observe(now time.Time, services map[string]traffic.Servi
 		return nil
 	}
 	return health.List{health.New(health.ManyRetries,
-		"%d of %d Services in use need %d retries per 100 requests, so this host may lose packets to the pods; "+
-			"if another host is healthy, drain this one and compare", retried, inUse, 100*sum.Retries/sum.Requests)}
+		"%d of %d Services in use need %.3g retries per 100 requests, so this host may lose packets to the pods; "+
+			"if another host is healthy, drain this one and compare", retried, inUse, 100*float64(sum.Retries)/float64(sum.Requests))}
+}
+
+func hasManyRetries(s traffic.ServiceRetries) bool {
+	reaches := func(count uint64, share float64) bool {
+		return count >= minRetries && float64(count) >= share*float64(s.Requests)
+	}
+	return reaches(s.Retries, minRetryShare) || reaches(s.ConnectTimeouts, minConnectTimeoutShare)
 }
 
 // IsWidespread reports whether the last observation found many retries, even within the grace period.

@@ -23,6 +23,9 @@ func retriedServices(retried int, counts traffic.ServiceRetries, healthy int) ma
 
 func TestOnlyRetriesAcrossManyServicesPointToTheHost(t *testing.T) {
 	many := traffic.ServiceRetries{Requests: 100, Retries: 29}
+	timeouts := func(requests, count uint64) traffic.ServiceRetries {
+		return traffic.ServiceRetries{Requests: requests, Retries: count, ConnectTimeouts: count}
+	}
 	for name, c := range map[string]struct {
 		services map[string]traffic.ServiceRetries
 		want     string
@@ -31,6 +34,8 @@ func TestOnlyRetriesAcrossManyServicesPointToTheHost(t *testing.T) {
 		"two broken, busy Services":    {retriedServices(2, traffic.ServiceRetries{Requests: 1e6, Retries: 1e6}, 1), ""},
 		"a few broken in a large site": {retriedServices(10, many, 90), ""},
 		"rare retries everywhere":      {retriedServices(10, traffic.ServiceRetries{Requests: 1000, Retries: 10}, 0), ""},
+		"packet loss at a busy site":   {retriedServices(4, timeouts(2000, 30), 0), "4 of 4 Services in use need 1.5 retries per 100"},
+		"rare timeouts at a busy site": {retriedServices(4, timeouts(100_000, 30), 0), ""},
 		"a quiet site":                 {retriedServices(10, traffic.ServiceRetries{Requests: 4, Retries: 4}, 0), ""},
 	} {
 		var d RetryDetector

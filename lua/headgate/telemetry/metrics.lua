@@ -57,7 +57,7 @@ local OTHER_METHOD = #series_store.METHODS
 --   peers: provides the counters of upstreams, or nil
 --   exists: function(label), reports whether the route or upstream is still configured
 --   traffic: gets a copy of the flushed counts, and sends it to the daemon for the dashboard (traffic.lua); may be nil
---   on_retries: function(upstream_id, count), gets the retries since the last flush; may be nil
+--   on_retries: function(upstream_id, count, early_timeouts), gets the retries since the last flush; may be nil
 function _M.new(deps)
     return setmetatable({
         dict = deps.dict, get = deps.get, get_integer = deps.numbers.get_integer, get_seconds = deps.numbers.get_seconds,
@@ -255,7 +255,7 @@ local function collect_upstream_counters(self)
         end
         mark_dirty(self, entry)
         if counts.retries and self.on_retries then
-            self.on_retries(upstream_id, counts.retries)
+            self.on_retries(upstream_id, counts.retries, counts.early_timeouts)
         end
     end)
 end

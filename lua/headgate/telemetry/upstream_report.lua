@@ -1,7 +1,9 @@
 --- Reports the retries of each upstream, and samples of its endpoints' response times, to the daemon (sync/telemetry/traffic).
 -- A report shares the queue of failed requests. It is one line, in which each endpoint has a sum of seconds and a number of samples:
 --
---   upstreams {"second":1700000000,"retries":{"shop/web/80":2},"samples":{"shop/web/80":{"10.0.0.1:80":[0.03,3]}}}
+--   upstreams {"second":1700000000,"retries":{"a/web/80":2},"timeouts":{"a/web/80":1},"samples":{"a/web/80":{"10.0.0.1:80":[0.03,3]}}}
+--
+-- `timeouts` counts those of the retries that follow an unanswered connection attempt.
 local outbox = require "headgate.telemetry.outbox"
 
 local _M = {}
@@ -17,7 +19,7 @@ local SAMPLES_PER_UPSTREAM, PERIOD_SECONDS = 20, 15
 --   now        returns the wall-clock time
 function _M.new(deps)
     local get, get_seconds = deps.variables.get, deps.variables.get_seconds
-    local retries, samples = {}, {}
+    local retries, timeouts, samples = {}, {}, {}
     local left_in_second = SAMPLES_PER_SECOND
     local taken_in_period = {} -- by upstream ID
     local flushes = 0
@@ -45,8 +47,11 @@ function _M.new(deps)
         end
     end
 
-    function self.add_retries(upstream_id, count)
+    function self.add_retries(upstream_id, count, early_timeouts)
         retries[upstream_id] = (retries[upstream_id] or 0) + count
+        if early_timeouts then
+            timeouts[upstream_id] = (timeouts[upstream_id] or 0) + early_timeouts
+        end
     end
 
     --- Call this once a second.
@@ -61,10 +66,10 @@ function _M.new(deps)
         end
         -- While the daemon is down, half of the queue stays free for failed requests.
         if deps.dict:free_space() > deps.dict:capacity() / 2 then
-            local report = { second = math.floor(deps.now()), retries = retries, samples = samples }
+            local report = { second = math.floor(deps.now()), retries = retries, timeouts = timeouts, samples = samples }
             outbox.put(deps.dict, "upstreams " .. deps.encode(report) .. "\n")
         end
-        retries, samples = {}, {}
+        retries, timeouts, samples = {}, {}, {}
     end
 
     return self

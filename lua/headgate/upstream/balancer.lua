@@ -332,6 +332,9 @@ function _M.new(deps)
         if out_of_time or not runtime:retry(exempt_from_budget) then
             return give_up(mark, status)
         end
+        if last_was_early_timeout then
+            runtime:count_event("early_timeouts")
+        end
 
         ctx.tried, ctx.key = tried, nil
         local peer = acquire_peer(upstream, ctx)

@@ -45,11 +45,11 @@ describe("the report about upstreams", function()
     it("sends retries once, and nothing for requests without a response", function()
         header_time = nil
         observe("u", 1)
-        report.add_retries("u", 2)
+        report.add_retries("u", 2, 1)
         report.add_retries("u", 1)
         report.flush()
         report.flush()
-        assert.same({ { second = 7, retries = { u = 3 }, samples = {} } }, sent)
+        assert.same({ { second = 7, retries = { u = 3 }, timeouts = { u = 1 }, samples = {} } }, sent)
     end)
 
     it("leaves half of the queue to failed requests", function()

@@ -15,9 +15,10 @@ const latencyStepsPerPeriod = 6
 
 // upstreamReport is what one nginx worker has seen in one second; see lua/headgate/telemetry/upstream_report.lua.
 type upstreamReport struct {
-	Second  int64                                      `json:"second"` // Unix time
-	Retries map[model.UpstreamID]uint64                `json:"retries"`
-	Samples map[model.UpstreamID]map[string]latencySum `json:"samples"` // by upstream and address
+	Second   int64                                      `json:"second"` // Unix time
+	Retries  map[model.UpstreamID]uint64                `json:"retries"`
+	Timeouts map[model.UpstreamID]uint64                `json:"timeouts"`
+	Samples  map[model.UpstreamID]map[string]latencySum `json:"samples"` // by upstream and address
 }
 
 // latencySum holds the sum of the seconds, and the number of samples.
@@ -29,7 +30,7 @@ type endpointKey struct {
 }
 
 type upstreamHistory struct {
-	retries   map[uint32]map[string]uint64          // by step and Service
+	retries   map[uint32]map[string]ServiceRetries  // by step and Service
 	latencies map[uint32]map[endpointKey]latencySum // by period
 }
 
@@ -46,14 +47,14 @@ func (m *Meter) addUpstreamReports(now time.Time, lines []byte) {
 	defer m.mu.Unlock()
 	h := &m.upstreams
 	if h.retries == nil {
-		*h = upstreamHistory{retries: map[uint32]map[string]uint64{}, latencies: map[uint32]map[endpointKey]latencySum{}}
+		*h = upstreamHistory{retries: map[uint32]map[string]ServiceRetries{}, latencies: map[uint32]map[endpointKey]latencySum{}}
 	}
 	for _, report := range reports {
 		h.add(stepOf(time.Unix(min(report.Second, now.Unix()), 0)), report)
 	}
 	// The differences are unsigned, so entries from the future also expire, after the clock was set back.
 	currentStep := stepOf(now)
-	maps.DeleteFunc(h.retries, func(step uint32, _ map[string]uint64) bool { return currentStep-step >= windowSteps })
+	maps.DeleteFunc(h.retries, func(step uint32, _ map[string]ServiceRetries) bool { return currentStep-step >= windowSteps })
 	maps.DeleteFunc(h.latencies, func(period uint32, _ map[endpointKey]latencySum) bool {
 		return currentStep/latencyStepsPerPeriod-period > 1
 	})
@@ -61,10 +62,11 @@ func (m *Meter) addUpstreamReports(now time.Time, lines []byte) {
 
 func (h *upstreamHistory) add(step uint32, report upstreamReport) {
 	if h.retries[step] == nil {
-		h.retries[step] = map[string]uint64{}
+		h.retries[step] = map[string]ServiceRetries{}
 	}
 	for upstream, count := range report.Retries {
-		h.retries[step][upstream.Service()] += count
+		service := upstream.Service()
+		h.retries[step][service] = h.retries[step][service].plus(ServiceRetries{Retries: count, ConnectTimeouts: report.Timeouts[upstream]})
 	}
 	period := step / latencyStepsPerPeriod
 	if h.latencies[period] == nil {
@@ -97,17 +99,25 @@ func (m *Meter) LatencyMs(upstream model.UpstreamID, address string) *float64 {
 }
 
 // ServiceRetries counts the requests and retries of one Service in the current window.
-type ServiceRetries struct{ Requests, Retries uint64 }
+type ServiceRetries struct {
+	Requests, Retries uint64
+	// ConnectTimeouts counts those of the retries that follow a connection attempt without an answer within reach.connectTimeout.
+	ConnectTimeouts uint64
+}
+
+func (s ServiceRetries) plus(other ServiceRetries) ServiceRetries {
+	return ServiceRetries{s.Requests + other.Requests, s.Retries + other.Retries, s.ConnectTimeouts + other.ConnectTimeouts}
+}
 
 // Retries returns the counts of each Service that has requests, by "namespace/name". If fewer than minRetried Services have retries, it
 // returns nil, and saves the walk over all routes.
 func (m *Meter) Retries(minRetried int) map[string]ServiceRetries {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	retries := map[string]uint64{}
+	retries := map[string]ServiceRetries{}
 	for _, byService := range m.upstreams.retries {
 		for service, count := range byService {
-			retries[service] += count
+			retries[service] = retries[service].plus(count)
 		}
 	}
 	if len(retries) < minRetried {
@@ -123,7 +133,7 @@ func (m *Meter) Retries(minRetried int) map[string]ServiceRetries {
 		namespace, name := model.Source{Namespace: namespace, Service: route.Service}.ServiceName()
 		service := namespace + "/" + name
 		requests := uint64(ring(steps[:]).sumWindow(stepOf(m.polledAt)).Requests)
-		services[service] = ServiceRetries{Requests: services[service].Requests + requests, Retries: retries[service]}
+		services[service] = retries[service].plus(ServiceRetries{Requests: services[service].Requests + requests})
 	}
 	return services
 }

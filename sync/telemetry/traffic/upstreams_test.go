@@ -10,8 +10,8 @@ import (
 func TestUpstreamReportsAreSummedAndExpire(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	line := func(at time.Time, seconds float64) string {
-		return fmt.Sprintf(`upstreams {"second":%d,"retries":{"shop/web/80#a":2},"samples":{"shop/web/80":{"a:1":[%v,2]}}}`+"\n",
-			at.Unix(), seconds)
+		return fmt.Sprintf(`upstreams {"second":%d,"retries":{"shop/web/80#a":2},"timeouts":{"shop/web/80#a":1},`+
+			`"samples":{"shop/web/80":{"a:1":[%v,2]}}}`+"\n", at.Unix(), seconds)
 	}
 	// The last report has waited in the proxy's queue while the daemon was down.
 	lines := []byte(line(now, 1) + line(now, 3) + line(now.Add(-time.Hour), 100))
@@ -27,7 +27,8 @@ func TestUpstreamReportsAreSummedAndExpire(t *testing.T) {
 	if got := m.LatencyMs("shop/web/80", "a:1"); got == nil || *got != 1000 || m.LatencyMs("shop/web/80", "b:1") != nil {
 		t.Errorf("got the latency %v, want 1000 ms for one endpoint only", got)
 	}
-	if got, want := m.Retries(1), (map[string]ServiceRetries{"shop/web": {Requests: 20, Retries: 4}}); !maps.Equal(got, want) {
+	want := map[string]ServiceRetries{"shop/web": {Requests: 20, Retries: 4, ConnectTimeouts: 2}}
+	if got := m.Retries(1); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	m.addUpstreamReports(now.Add(2*time.Minute), nil)

@@ -127,7 +127,7 @@ function runtime:may_retry()
 end
 
 --- Count an event for the metrics.
--- @tparam string event a name from series_store.UPSTREAM_COUNTER_SLOTS, such as "retries"
+-- @tparam string event a name from series_store.UPSTREAM_COUNTER_SLOTS, such as "retries", or "early_timeouts"
 function runtime:count_event(event)
     local counts = self.counts
     if not counts then
