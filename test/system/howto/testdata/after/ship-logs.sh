@@ -1,10 +1,12 @@
 #!/bin/bash
 # The access log reaches the log server, also after logrotate has replaced the file.
-curl -s -o /dev/null -H 'X-Request-ID: before-rotation' https://shop.example.com/
-eventually grep -q 'headgate-access .*before-rotation' /var/log/edge-hosts.log
+request_is_shipped() {
+  curl -s -o /dev/null -H "X-Request-ID: $1" https://shop.example.com/
+  grep -q "headgate-access .*$1" /var/log/edge-hosts.log
+}
+eventually request_is_shipped before-rotation
 
 mv /var/log/headgate/access.log{,.1}
-pkill -USR1 --pidfile /run/headgate/nginx.pid
-eventually test -e /var/log/headgate/access.log
-curl -s -o /dev/null -H 'X-Request-ID: after-rotation' https://shop.example.com/
-eventually grep -q 'headgate-access .*after-rotation' /var/log/edge-hosts.log
+kill -USR1 "$(</run/headgate/nginx.pid)"
+# The request is repeated, because a worker writes to the old file until it has handled the signal.
+eventually request_is_shipped after-rotation
