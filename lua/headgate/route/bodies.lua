@@ -273,12 +273,13 @@ function _M:reserve(host, length, max_bytes, profile, route)
     return length <= _M.SMALL or reserve_space(self, host, length, HOST_SHARE, route)
 end
 
---- @treturn boolean false if the body should be streamed. If it is true, the caller goes on to reserve(), as for any buffered body.
-function _M:reserve_streamable(host, length, max_bytes, profile, route)
+function _M:is_too_large(length, max_bytes, profile)
     local limit = size_limit(self, max_bytes, profile)
-    if limit and length > limit then
-        return true -- nginx responds with 413 without reading the body, so there is nothing to stream
-    end
+    return limit ~= nil and length > limit
+end
+
+--- @treturn boolean false if the body should be streamed. If it is true, the caller goes on to reserve(), as for any buffered body.
+function _M:reserve_streamable(host, length, route)
     return reserve_space(self, host, length, STREAMABLE_SHARE, route)
 end
 

@@ -1,7 +1,8 @@
 --- Decides how a large request body reaches the backend. nginx sets that per location, not per request. So nginx.conf has up to
 -- two copies of a location, and this module chooses a copy by the suffix of its name:
 --
---   "_streamed"  passes the body on as it arrives, instead of buffering it. It is used if the disk has no room for the body.
+--   "_streamed"  passes the body on as it arrives, instead of buffering it. It is used if the disk has no room for the body,
+--                and for the last step of an NTLM login, whose connection to the backend is kept for only 5 s.
 --   "_wide"      streams too, and has an HTTP/2 flow-control window of 1 MiB. With nginx's usual 64 KiB, a client that is
 --                100 ms away can upload only 5 Mbit/s.
 --
@@ -40,6 +41,7 @@ end
 --   get     reads an nginx variable
 --   bodies  reserves disk space for bodies (bodies.lua); nil if there is no limit
 --   defer   runs a callback when the current request ends
+--   continues_handshake  see upstream/windows_login.lua
 -- @treturn table the functions below. Their `length` argument is the size of the body, or -1 if that is unknown.
 function _M.new(deps)
     local config, get, bodies = deps.config, deps.get, deps.bodies
@@ -72,11 +74,11 @@ function _M.new(deps)
             return reserved and "_wide" or nil
         end
         local may_stream = length > SMALL_BODY_BYTES and not route.mustBuffer and config.streamed_copies[location]
-        if not may_stream then
+        -- nginx checks Content-Length in "location /", but not in a copy. So a body that must get 413 stays there.
+        if not may_stream or bodies:is_too_large(length, route.maxBody, route.profile) then
             return nil
         end
-        local fits_on_disk = bodies:reserve_streamable(host.name, length, route.maxBody, route.profile, route)
-        if fits_on_disk then
+        if not deps.continues_handshake() and bodies:reserve_streamable(host.name, length, route) then
             return nil
         end
         local reserved = reserve_wide_window(route, location, length)

@@ -35,6 +35,7 @@ function _M.new(deps)
     local ngx, get, authorization, now = deps.ngx, deps.get, deps.authorization, deps.now
     -- A loan has these fields:
     --   number, client  its pool, and the key of its handshake
+    --   connection      the number of the client's connection
     --   request         the one request that may use the pool
     --   address, tries  the endpoint of the last try, and the number of tries of the current step
     --   running         how many steps have not ended
@@ -86,7 +87,7 @@ function _M.new(deps)
     local function borrow(client, upstream_id)
         for number = 1, POOLS do
             if not loans[number] then
-                local loan = { number = number, client = client, running = 0 }
+                local loan = { number = number, client = client, connection = get("connection"), running = 0 }
                 loans[number], awaiting_last_step[client] = loan, loan
                 self.used = true
                 return loan
@@ -134,6 +135,19 @@ function _M.new(deps)
         if get("headgate_upgrade") == "" then
             ngx.var.headgate_connection = loan and step == login_token.FIRST and "" or "close"
         end
+    end
+
+    --- Report whether the request is a step of a login whose first step has a connection to the backend waiting.
+    function self.continues_handshake()
+        if self.used and self.is_login() then
+            local connection = get("connection")
+            for _, loan in pairs(awaiting_last_step) do
+                if loan.connection == connection then
+                    return true
+                end
+            end
+        end
+        return false
     end
 
     --- If the request is a step of a login, replace the pool in $hg_pool. Call this after the last change to that variable and to the

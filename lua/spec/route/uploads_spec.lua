@@ -73,22 +73,38 @@ describe("uploads", function()
 end)
 
 describe("a large body in a location that buffers", function()
-    local disk_has_room
+    local disk_has_room, continues_handshake
 
     local function choose_copy(route, length)
         local chooser = uploads.new({
             config = { streaming = {}, streamed_copies = { [LOCATION] = true }, wide_copies = {} },
-            bodies = { reserve_streamable = function() return disk_has_room end },
+            bodies = {
+                reserve_streamable = function() return disk_has_room end,
+                is_too_large = function(_, bytes) return bytes > 10 * MIB end,
+            },
+            continues_handshake = function() return continues_handshake end,
         })
         return chooser.choose_copy({ name = "h" }, route, length)
     end
 
-    before_each(function() disk_has_room = false end)
+    before_each(function() disk_has_room, continues_handshake = false, false end)
 
     it("is streamed only if the disk has no room for it", function()
         assert.equal("_streamed", choose_copy({ profile = LOCATION }, 9 * MIB))
         disk_has_room = true
         assert.is_nil(choose_copy({ profile = LOCATION }, 9 * MIB))
+    end)
+
+    it("is streamed if it ends an NTLM login, unless its route must buffer it", function()
+        disk_has_room, continues_handshake = true, true
+        assert.equal("_streamed", choose_copy({ profile = LOCATION }, 9 * MIB))
+        assert.is_nil(choose_copy({ profile = LOCATION, mustBuffer = true }, 9 * MIB))
+    end)
+
+    it("is not streamed if it exceeds the size limit", function()
+        assert.is_nil(choose_copy({ profile = LOCATION }, 11 * MIB))
+        continues_handshake = true
+        assert.is_nil(choose_copy({ profile = LOCATION }, 11 * MIB))
     end)
 
     it("is not streamed if its route must buffer it", function()

@@ -83,6 +83,20 @@ describe("windows_login", function()
         assert.is_false(logins.begin_try())
     end)
 
+    it("sees a handshake continue only with a token on the connection that began it", function()
+        local function continues(connection, authorization)
+            request = { connection = connection, authorization = authorization }
+            return logins.continues_handshake()
+        end
+        assert.is_false(continues("1", "NTLM last"))
+        send("1", "NTLM first")
+        assert.is_true(continues("1", "NTLM last"))
+        assert.is_false(continues("2", "NTLM last"))
+        assert.is_false(continues("1", "Basic last"))
+        send("1", "NTLM last", true)
+        assert.is_false(continues("1", "NTLM last"))
+    end)
+
     it("gives a borrowed pool only to the one last step of its handshake", function()
         send("1", "NTLM first")
         assert.equal("unkept_http/a?b", route("2", "NTLM last"))

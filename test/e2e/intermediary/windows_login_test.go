@@ -256,6 +256,51 @@ func TestWindowsLoginsFailWithoutAPrivateConnection(t *testing.T) {
 	})
 }
 
+// The connection of the first step is kept for only 5 s, so the last step must reach the pod before a slow upload has ended.
+func TestWindowsLoginsStreamTheirUploads(t *testing.T) {
+	kinds := map[string]options{"Ingress": {}, "filters": {annotations: []string{`enable-cors: "true"`}}}
+	withDefaults.Get(t).forEachSite(t, kinds, func(t *testing.T, s *site) {
+		var hasArrived atomic.Bool
+		s.serve(func(w http.ResponseWriter, r *http.Request) {
+			hasArrived.Store(r.Method == http.MethodPost)
+			serveWindowsLogin(w, r)
+		})
+		ann := s.newUser(t, "ann", "https")
+		half := strings.Repeat("x", 100_000)
+		body, sender := io.Pipe()
+		defer sender.Close()
+		upload, err := http.NewRequestWithContext(t.Context(), http.MethodPost, ann.url, body)
+		product.Must(t, err)
+		upload.ContentLength = int64(2 * len(half))
+		upload.Header.Set("Authorization", strings.TrimPrefix(token("NTLM", ntlmLast+ann.name), "Authorization: "))
+
+		ann.begin()
+		page := make(chan string, 1)
+		go func() {
+			defer close(page)
+			if response, err := ann.connection.RoundTrip(upload); err == nil {
+				defer response.Body.Close()
+				text, _ := io.ReadAll(response.Body) // A cut page fails the comparison below.
+				page <- string(text)
+			}
+		}()
+		_, err = io.WriteString(sender, half)
+		product.Must(t, err)
+		product.Until(t, "the pod gets the beginning of the upload", hasArrived.Load)
+		_, err = io.WriteString(sender, half)
+		product.Must(t, err)
+		product.Must(t, sender.Close())
+		if got := <-page; got != ann.name {
+			t.Errorf("ann has got %q instead of their page", got)
+		}
+
+		ann.begin()
+		tooLarge := ann.send(token("NTLM", ntlmLast+ann.name), strings.Repeat("x", 1<<20+1))
+		product.Must(t, tooLarge.Expect(http.StatusRequestEntityTooLarge))
+		s.mustRefuseStrangers(t, "https")
+	})
+}
+
 func TestOtherCredentialsKeepTheirConnection(t *testing.T) {
 	withDefaults.Get(t).forEachSite(t, map[string]options{"Ingress": {}}, func(t *testing.T, s *site) {
 		s.serve(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.RemoteAddr) })

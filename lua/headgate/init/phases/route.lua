@@ -123,6 +123,7 @@ local route_client_request = new_route_handler({
     concurrency_limits = limited.new(config, upstreams),
     uploads = uploads.new({
         config = config, get = get_variable, bodies = body_space, defer = core.cleanups.defer,
+        continues_handshake = balancing.logins.continues_handshake,
     }),
 })
 
