@@ -9,7 +9,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"reflect"
 	"slices"
 	"time"
 
@@ -21,6 +20,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/gatewayapi"
 	"headgate/gateway/translate/ingress"
+	"headgate/internal/shallow"
 )
 
 const (
@@ -210,10 +210,7 @@ func (v *Validator) copyWithFreshUID(object snapshot.Object) snapshot.Object {
 		return nil
 	}
 	v.lastTrialNumber++
-	// The object is a pointer to a struct of any kind, so a shallow copy needs reflection.
-	copied := reflect.New(reflect.TypeOf(object).Elem())
-	copied.Elem().Set(reflect.ValueOf(object).Elem())
-	object = copied.Interface().(snapshot.Object)
+	object = shallow.Copy(object)
 	// A Gateway keeps its UID, because its IP address is assigned by UID. It has no last good version anyway.
 	if _, isGateway := object.(*snapshot.Gateway); !isGateway {
 		object.Metadata().UID = fmt.Sprint("trial-", v.lastTrialNumber)

@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/admission"
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
+	"headgate/internal/shallow"
 )
 
 // The bound spans passes, because a bulk change arrives in many small ones.
@@ -103,9 +104,7 @@ func sameContent(old, next snapshot.Object) bool {
 
 // contentOf returns a copy without the metadata and the status, which also change when headgate itself writes to the object.
 func contentOf(object snapshot.Object) snapshot.Object {
-	copied := reflect.New(reflect.TypeOf(object).Elem())
-	copied.Elem().Set(reflect.ValueOf(object).Elem())
-	content := copied.Interface().(snapshot.Object)
+	content := shallow.Copy(object)
 	*content.Metadata() = snapshot.Meta{}
 	switch o := content.(type) {
 	case *snapshot.Ingress:

@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
 	"headgate/group"
+	"headgate/internal/shallow"
 	"headgate/internal/statefile"
 	"headgate/sync/source/layers"
 )
@@ -141,10 +142,7 @@ func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Obj
 
 // copyOf copies an object deeply enough to change its metadata and its status.
 func copyOf(object snapshot.Object) snapshot.Object {
-	original := reflect.ValueOf(object).Elem()
-	pointer := reflect.New(original.Type())
-	pointer.Elem().Set(original)
-	copied := pointer.Interface().(snapshot.Object)
+	copied := shallow.Copy(object)
 	if service, ok := copied.(*snapshot.Service); ok && service.LoadBalancer != nil {
 		service.LoadBalancer = new(*service.LoadBalancer)
 	}

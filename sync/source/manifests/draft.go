@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/shallow"
 )
 
 // draft is a best-effort reading of an invalid manifest. A draft is used to fail closed, not to route requests to backends.
@@ -42,7 +43,7 @@ func (s draftSet) add(d *draft) {
 		return
 	}
 	if d.renamed == nil {
-		o := &object{id: d.id, value: copyOfObject(d.value)}
+		o := &object{id: d.id, value: shallow.Copy(d.value)}
 		o.id.key.Name = fmt.Sprintf("%.200s-duplicate-%.4x", d.id.key.Name, d.sum.content)
 		o.meta().Key = o.id.key
 		d.renamed = &draft{object: o}
@@ -206,7 +207,7 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 		role := roleOf(o.id.kind)
 		grantsAccess := role == roleCredentials || role == roleEdgePolicy || role == roleGrant
 		if grantsAccess && !handled[o.id] {
-			drafts = append(drafts, &draft{object: &object{id: o.id, value: copyOfObject(o.value)}})
+			drafts = append(drafts, &draft{object: &object{id: o.id, value: shallow.Copy(o.value)}})
 		}
 	}
 	return drafts
@@ -225,7 +226,7 @@ func (d *draft) inheritNamespace(earlier []*object) {
 // "shop". Only the first is served, but the second may add a login, so its paths must fail closed.
 func (o *object) asDraftOf(first snapshot.Object) *draft {
 	withoutMeta := func(o snapshot.Object) snapshot.Object {
-		o = copyOfObject(o)
+		o = shallow.Copy(o)
 		*o.Metadata() = snapshot.Meta{}
 		return o
 	}
@@ -265,19 +266,13 @@ func (d *draft) join(lastGood snapshot.Object) snapshot.Object {
 // If there is no last good version, the draft takes its place. Its Meta.Draft then points to itself, which tells readers of the snapshot
 // that the object has never been valid.
 func (d *draft) attachTo(lastGood snapshot.Object) snapshot.Object {
-	draftCopy := copyOfObject(d.value)
+	draftCopy := shallow.Copy(d.value)
 	if lastGood == nil {
 		draftCopy.Metadata().Draft = draftCopy
 		return draftCopy
 	}
 	draftCopy.Metadata().Created = lastGood.Metadata().Created // Age decides conflicts, and an edit does not make an object younger.
-	withDraft := copyOfObject(lastGood)
+	withDraft := shallow.Copy(lastGood)
 	withDraft.Metadata().Draft = draftCopy
 	return withDraft
-}
-
-func copyOfObject(o snapshot.Object) snapshot.Object {
-	other := reflect.New(reflect.TypeOf(o).Elem())
-	other.Elem().Set(reflect.ValueOf(o).Elem())
-	return other.Interface().(snapshot.Object)
 }
