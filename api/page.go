@@ -34,7 +34,7 @@ type Page[T any] struct {
 	Next  int `json:"next,omitempty"` // the offset of the next page; omitted on the last page
 }
 
-// End is capped, so that a caller can add 1 without an overflow.
+// End returns the offset of the next page. It is capped, so that it cannot overflow.
 func (p Paging) End() int {
 	const maxOffset = math.MaxInt - maxLimit - 1
 	return min(p.Offset, maxOffset) + p.pageSize()

@@ -49,13 +49,15 @@ func (rp *reporter) routeTable() (t routes.Table, hasSettings bool) {
 func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.Route], error) {
 	table, _ := srv.reporter.routeTable()
 	table = table.WithFailures(srv.telemetry.traffic.Failures())
-	limit := in.End() + 1 // everything up to the end of this page, and one more route to find out whether there is a next page
-	matches, total, err := table.Search(routes.Query{Words: in.Q, Hostname: in.Hostname, Troubled: in.Troubled, Sort: in.Sort}, limit)
+	query := routes.Query{Words: in.Q, Hostname: in.Hostname, Troubled: in.Troubled, Sort: in.Sort}
+	hits, total, err := table.Search(query, in.Offset, in.End())
 	if err != nil {
 		return api.Page[routes.Route]{}, api.Errorf(http.StatusBadRequest, "%v", err)
 	}
-	page := api.Paginate(in.Paging, matches, nil) // nil skips the filter, because Search has already applied the words
-	page.Total = total
+	page := api.Page[routes.Hit]{Items: hits, Total: total}
+	if in.End() < total {
+		page.Next = in.End()
+	}
 	return api.MapPage(page, table.Describe), nil
 }
 

@@ -117,7 +117,7 @@ func (t Table) Describe(hit Hit) Route {
 		out.Port = port.Address.Port()
 		out.TLS = port.Scheme == model.HTTPS
 	}
-	if shadow := hit.shadows.find(hit.position); shadow != nil {
+	if shadow := hit.shadow; shadow != nil {
 		out.ShadowedBy = shadow.Source.Kind + " " + routecheck.SourceName(shadow)
 	}
 	t.addVariants(&out, hit)

@@ -2,6 +2,7 @@ package routes
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -90,7 +91,7 @@ func TestSearch(t *testing.T) {
 		{Sort: "rate"}:                 "3: / /x+",
 		{Sort: "errors"}:               "3: /x+ /Cart",
 	} {
-		hits, total, err := shopTable().Search(q, 2)
+		hits, total, err := shopTable().Search(q, 0, 2)
 		var paths []string
 		for _, hit := range hits {
 			paths = append(paths, shopTable().Describe(hit).Path)
@@ -99,8 +100,25 @@ func TestSearch(t *testing.T) {
 			t.Errorf("%+v: %q, %v; want %q", q, got, err, want)
 		}
 	}
-	if _, _, err := shopTable().Search(Query{Sort: "size"}, 1); err == nil {
+	if _, _, err := shopTable().Search(Query{Sort: "size"}, 0, 1); err == nil {
 		t.Error("an unknown order is accepted")
+	}
+}
+
+func TestPagesAddUpToTheWholeList(t *testing.T) {
+	table := shopTable()
+	for _, q := range []Query{{}, {Troubled: true}, {Sort: "rate"}, {Sort: "errors"}} {
+		all, wantTotal, _ := table.Search(q, 0, math.MaxInt)
+		for _, start := range []int{0, 1, 2, 3, 4, math.MaxInt} {
+			for _, end := range []int{1, 2, 3, 9} {
+				want := all[:min(end, len(all))]
+				want = want[min(start, len(want)):]
+				got, total, _ := table.Search(q, start, end)
+				if total != wantTotal || !slices.EqualFunc(got, want, func(a, b Hit) bool { return a.route == b.route }) {
+					t.Errorf("%+v from %d to %d: got %d of %d hits, want %d of %d", q, start, end, len(got), total, len(want), wantTotal)
+				}
+			}
+		}
 	}
 }
 
@@ -122,7 +140,7 @@ func TestSettingsAreNamedAfterAnnotations(t *testing.T) {
 // model.
 func TestAnOutlineListsTheSameRoutes(t *testing.T) {
 	list := func(table Table) (all []Route) {
-		hits, _, _ := table.Search(Query{}, 10)
+		hits, _, _ := table.Search(Query{}, 0, 10)
 		for _, hit := range hits {
 			all = append(all, table.Describe(hit))
 		}
@@ -154,7 +172,10 @@ func largeTable() Table {
 
 func TestASearchAllocatesNothingPerRoute(t *testing.T) {
 	table := largeTable()
-	allocations := testing.AllocsPerRun(1, func() { _, _, _ = table.Search(Query{Words: "site api"}, 50) })
+	for _, host := range table.Model.Hosts[5000:] {
+		host.Listener = "shop/edge/http"
+	}
+	allocations := testing.AllocsPerRun(1, func() { _, _, _ = table.Search(Query{Words: "site api"}, 0, 50) })
 	if allocations > 500 {
 		t.Errorf("%.0f allocations for 50,000 routes, want at most 500", allocations)
 	}
@@ -163,6 +184,6 @@ func TestASearchAllocatesNothingPerRoute(t *testing.T) {
 func BenchmarkSearch(b *testing.B) {
 	table := largeTable()
 	for b.Loop() {
-		_, _, _ = table.Search(Query{Words: "site-77 api"}, 50)
+		_, _, _ = table.Search(Query{Words: "site-77 api"}, 0, 50)
 	}
 }

@@ -33,16 +33,16 @@ type Hit struct {
 	// variants holds all routes of the same rule, starting with route. A rule that splits its traffic has one route per backend.
 	variants  []*model.Route
 	position  int
-	shadows   *shadowIndex // shared by the hits of one host
+	shadow    *model.Route // the earlier route that takes all requests of this one, or nil
 	sortValue float64
 }
 
-func hitAt(h *model.Host, at int, shadows *shadowIndex) Hit {
-	return Hit{host: h, route: h.Routes[at], variants: model.Variants(h.Routes[at:]), position: at, shadows: shadows}
+func hitAt(h *model.Host, at int) Hit {
+	return Hit{host: h, route: h.Routes[at], variants: model.Variants(h.Routes[at:]), position: at}
 }
 
-// Search returns the first limit routes that match q, and the total number of matches. It fails only if q is invalid.
-func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
+// Search returns the matches of q from the index start up to end, and the total number of matches. It fails only if q is invalid.
+func (t Table) Search(q Query, start, end int) (hits []Hit, total int, err error) {
 	sortValueByName := map[string]func(traffic.Figures) float64{
 		"":       nil,
 		"rate":   func(f traffic.Figures) float64 { return f.Rate },
@@ -53,19 +53,25 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 	if !known {
 		return nil, 0, fmt.Errorf("sort: %q is not known; write rate, errors or p99", q.Sort)
 	}
-	hits, total = t.collect(q, newMatcher(q.Words).matches, sortValueOf, limit)
+	hits, total = t.collect(q, newMatcher(q.Words).matches, sortValueOf, start, end)
 	// A pasted URL, or a name below a wildcard, occurs in the text of no route.
 	if servesURL := urlMatcher(q.Words); total == 0 && !q.Troubled && servesURL != nil {
-		hits, total = t.collect(q, servesURL, sortValueOf, limit)
+		hits, total = t.collect(q, servesURL, sortValueOf, start, end)
 	}
+	markShadows(hits)
 	return hits, total, nil
 }
 
 func (t Table) collect(
-	q Query, matches func(*model.Host, *model.Route) bool, sortValueOf func(traffic.Figures) float64, limit int,
+	q Query, matches func(*model.Host, *model.Route) bool, sortValueOf func(traffic.Figures) float64, start, end int,
 ) (hits []Hit, total int) {
 	// Only the matches with a positive sort value, such as a request rate above 0, need sorting.
 	var ranked, unranked []Hit
+	// Without sorting, the matches of earlier pages need only be counted.
+	skipped := 0
+	if sortValueOf == nil {
+		skipped = start
+	}
 	for _, h := range t.Model.Hosts {
 		if q.Hostname != "" && !(Route{Host: h.Name, Listener: h.Listener}).MatchesHost(q.Hostname) {
 			continue
@@ -79,9 +85,8 @@ func (t Table) collect(
 			}
 			return t.unavailableReason(r) != "" || t.faultOf(h, r) != "" || len(t.problemsOfRoute(h, r)) > 0
 		}
-		shadows := newShadowIndex(h)
 		for i, r := range h.Routes {
-			hit := hitAt(h, i, shadows)
+			hit := hitAt(h, i)
 			// A rule with several variants is listed once, at its first variant.
 			if r.Variant.ContinuesRule() || !slices.ContainsFunc(hit.variants, matchesQuery) {
 				continue
@@ -92,14 +97,15 @@ func (t Table) collect(
 			}
 			if hit.sortValue > 0 {
 				ranked = append(ranked, hit)
-			} else if len(unranked) < limit {
+			} else if total > skipped && len(unranked) < end-skipped {
 				unranked = append(unranked, hit)
 			}
 		}
 	}
 	slices.SortStableFunc(ranked, func(a, b Hit) int { return cmp.Compare(b.sortValue, a.sortValue) })
 	hits = append(ranked, unranked...)
-	return hits[:min(total, limit)], total
+	hits = hits[:min(len(hits), max(0, end-skipped))]
+	return hits[min(len(hits), start-skipped):], total
 }
 
 // matcher reuses its buffers, so that a search does not allocate for each route.
@@ -108,6 +114,8 @@ type matcher struct {
 	text     []byte
 	filters  []string
 	features map[string]string // lower-case feature names, by filter
+
+	kind, lowerKind string // of the previous Gateway API route
 }
 
 func newMatcher(words string) *matcher {
@@ -129,9 +137,12 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 	m.filters = appendFilterNames(m.filters[:0], h, r)
 	// A Gateway API route can also be found by its listener, its kind and its match conditions. Secret values are not searchable.
 	if h.Listener != "" {
+		if r.Source.Kind != m.kind {
+			m.kind, m.lowerKind = r.Source.Kind, strings.ToLower(r.Source.Kind)
+		}
 		hideSecrets := redact.Hider(redact.Blank)
 		conditions := hideSecrets.Conditions(r.Match.When).String()
-		m.appendText(string(h.Listener), " ", strings.ToLower(r.Source.Kind+" "+conditions))
+		m.appendText(string(h.Listener), " ", m.lowerKind, " ", strings.ToLower(conditions))
 	}
 	if h.Class != "" {
 		m.appendText(strings.ToLower(string(h.Class)))

@@ -45,7 +45,9 @@ func (t Table) Find(want Route) (hit Hit, found bool) {
 		sameObject := want.Object == "" || want.Object == routecheck.SourceName(route)
 		sameConditions := t.redactedConditions(route) == want.When || route.Match.When.String() == want.When
 		if sameObject && sameConditions {
-			return hitAt(host, i, newShadowIndex(host)), true
+			hit = hitAt(host, i)
+			hit.shadow = newShadowIndex([]*Hit{&hit}).find(i)
+			return hit, true
 		}
 	}
 	return Hit{}, false

@@ -7,28 +7,58 @@ import (
 	"headgate/gateway/model"
 )
 
-// shadowIndex finds the earlier rule of a Gateway's host that takes all requests of a later one. It is filled on first use, because a
-// search describes few of the hosts that it scans. It is nil for a host of Ingresses, which omits the paths that lose a conflict.
+func markShadows(hits []Hit) {
+	byHost := map[*model.Host][]*Hit{}
+	for i := range hits {
+		if hit := &hits[i]; hit.position > 0 {
+			byHost[hit.host] = append(byHost[hit.host], hit)
+		}
+	}
+	for _, hitsOfHost := range byHost {
+		index := newShadowIndex(hitsOfHost)
+		for _, hit := range hitsOfHost {
+			hit.shadow = index.find(hit.position)
+		}
+	}
+}
+
+// shadowIndex finds the earlier rule of a Gateway's host that takes all requests of a later one. It is nil for a host of Ingresses, which
+// omits the paths that lose a conflict.
 type shadowIndex struct {
 	routes          []*model.Route
 	positionsByPath map[model.PathMatch][]int
 }
 
-func newShadowIndex(host *model.Host) *shadowIndex {
-	if host.Listener == "" || len(host.Routes) < 2 {
+// newShadowIndex takes hits of one host. It indexes only the rules that could shadow them, because each page of a list makes its own index.
+func newShadowIndex(hits []*Hit) *shadowIndex {
+	host := hits[0].host
+	if host.Listener == "" {
 		return nil
 	}
-	return &shadowIndex{routes: host.Routes}
-}
-
-func (x *shadowIndex) fill() {
-	x.positionsByPath = map[model.PathMatch][]int{}
-	for i, r := range x.routes {
-		if !r.Match.Vague && !r.Variant.ContinuesRule() {
-			path := comparablePath(r.Match.Path)
-			x.positionsByPath[path] = append(x.positionsByPath[path], i)
+	x := &shadowIndex{routes: host.Routes, positionsByPath: map[model.PathMatch][]int{}}
+	usedConditions := map[model.ValueMatch]bool{}
+	last := 0
+	for _, hit := range hits {
+		last = max(last, hit.position)
+		for _, path := range coveringPaths(hit.route.Match.Path) {
+			x.positionsByPath[path] = nil
+		}
+		for _, condition := range hit.route.Match.When.Values() {
+			usedConditions[condition] = true
 		}
 	}
+	isUnused := func(condition model.ValueMatch) bool { return !usedConditions[condition] }
+	for i, r := range x.routes[:last] {
+		path := comparablePath(r.Match.Path)
+		positions, mayCover := x.positionsByPath[path]
+		if when := r.Match.When; mayCover && when != nil {
+			mayCover = !slices.ContainsFunc(when.Headers, isUnused) && !slices.ContainsFunc(when.Query, isUnused)
+		}
+		if mayCover && !r.Match.Vague && !r.Variant.ContinuesRule() {
+			x.positionsByPath[path] = append(positions, i)
+		}
+	}
+	return x
 }
 
 func comparablePath(path model.PathMatch) model.PathMatch {
@@ -42,9 +72,6 @@ func comparablePath(path model.PathMatch) model.PathMatch {
 func (x *shadowIndex) find(position int) *model.Route {
 	if x == nil {
 		return nil
-	}
-	if x.positionsByPath == nil {
-		x.fill()
 	}
 	route := x.routes[position]
 	first := position

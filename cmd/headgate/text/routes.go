@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -73,9 +72,11 @@ func RoutesWithProblems(w io.Writer, list []routes.Route) error {
 		return err
 	}
 	var problems []admin.Problem
+	seen := map[admin.Problem]bool{}
 	for _, r := range list {
 		for _, p := range r.Problems {
-			if !slices.Contains(problems, p) {
+			if !seen[p] {
+				seen[p] = true
 				problems = append(problems, p)
 			}
 		}

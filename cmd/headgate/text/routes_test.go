@@ -1,15 +1,18 @@
 package text
 
 import (
+	"fmt"
 	"io"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text/terminal"
 	"headgate/gateway/model"
 	"headgate/internal/health"
 	"headgate/ops/routes"
+	"headgate/test/kit/growth"
 )
 
 func TestRoutesFitTheTerminal(t *testing.T) {
@@ -51,4 +54,14 @@ shop.test  /     yes  web/80 (1 pod)  Ingress shop/web  no failures seen
 	if diff := cmp.Diff(printAt(200, list), printToString(t, Routes, list)); diff != "" {
 		t.Errorf("a pipe must get the table of a wide terminal (-terminal +pipe):\n%s", diff)
 	}
+}
+
+func TestProblemsOfManyRoutesArePrintedInLinearTime(t *testing.T) {
+	growth.ExpectLinear(t, 16_000, func(size int) func() {
+		list := make([]routes.Route, size)
+		for i := range list {
+			list[i].Problems = []admin.Problem{{Kind: "Ingress", Namespace: "shop", Name: fmt.Sprintf("app%05d", i)}}
+		}
+		return func() { printToString(t, RoutesWithProblems, list) }
+	})
 }
