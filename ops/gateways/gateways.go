@@ -148,6 +148,14 @@ type listBuilder struct {
 	gatewayByParent   map[claim.Key]*Gateway // the key is a Gateway or one of its ListenerSets
 	gatewayByListener map[model.ListenerID]*Gateway
 	notServing        map[model.ListenerID]bool
+	// maxRoutes is Query.Routes. No more routes of one state are kept, since the others would be cut off after sorting.
+	maxRoutes  int
+	keptRoutes map[routeGroup]int
+}
+
+type routeGroup struct {
+	gateway *Gateway
+	state   State
 }
 
 // Of lists the Gateways that match q.
@@ -158,6 +166,8 @@ func Of(result *compose.Result, q Query) List {
 		gatewayByParent:   map[claim.Key]*Gateway{},
 		gatewayByListener: map[model.ListenerID]*Gateway{},
 		notServing:        map[model.ListenerID]bool{},
+		maxRoutes:         q.Routes,
+		keptRoutes:        map[routeGroup]int{},
 	}
 	var found []*Gateway
 	for _, s := range statuses.Gateways {
@@ -200,9 +210,8 @@ func finishGateway(g *Gateway, maxRoutes int) {
 	}
 	worstFirst := []State{NotServing, Degraded, Serving}
 	slices.SortStableFunc(g.Routes, func(a, b Route) int { return slices.Index(worstFirst, a.State) - slices.Index(worstFirst, b.State) })
-	g.RouteCount = len(g.Routes)
 	if maxRoutes > 0 {
-		g.Routes = g.Routes[:min(maxRoutes, g.RouteCount)]
+		g.Routes = g.Routes[:min(maxRoutes, len(g.Routes))]
 	}
 }
 
@@ -257,6 +266,9 @@ func (builder listBuilder) addListener(owner claim.Key, spec gatewayv1.Listener,
 	}
 	g := builder.gatewayByParent[owner]
 	g.Listeners = append(g.Listeners, listener)
+	if builder.maxRoutes == 0 { // append grows a long list only by a quarter, and so would allocate five times its final size.
+		g.Routes = slices.Grow(g.Routes, int(status.AttachedRoutes))
+	}
 	if builder.gatewayByListener[listener.ID] == nil { // If a manifest has two listeners of the same name, the first one counts.
 		builder.gatewayByListener[listener.ID] = g
 		builder.notServing[listener.ID] = listener.State == NotServing
@@ -268,7 +280,13 @@ func (builder listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.
 	conditionsByGateway := map[*Gateway][]metav1.Condition{}
 	for _, p := range s.Status.Parents {
 		if g := builder.gatewayByParent[gatewayapi.ParentKey(s.Namespace, p.ParentRef)]; g != nil {
-			conditionsByGateway[g] = append(conditionsByGateway[g], p.Conditions...)
+			faults := conditionsByGateway[g]
+			for i := range p.Conditions {
+				if !isHealthyCondition(&p.Conditions[i]) {
+					faults = append(faults, p.Conditions[i])
+				}
+			}
+			conditionsByGateway[g] = faults
 		}
 	}
 	problems := assemble.ProblemsOf(builder.problems, kind, s.Namespace, s.Name)
@@ -299,6 +317,18 @@ func (builder listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.
 		if !hasServingListener {
 			r.State = NotServing
 		}
-		g.Routes = append(g.Routes, r)
+		builder.countAndKeep(g, r)
 	}
+}
+
+func (builder listBuilder) countAndKeep(g *Gateway, r Route) {
+	g.RouteCount++
+	if builder.maxRoutes > 0 {
+		group := routeGroup{g, r.State}
+		if builder.keptRoutes[group] == builder.maxRoutes {
+			return
+		}
+		builder.keptRoutes[group]++
+	}
+	g.Routes = append(g.Routes, r)
 }

@@ -2,6 +2,7 @@ package gateways
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -52,6 +53,27 @@ func TestUnservedRoutesAreListedFirst(t *testing.T) {
 		}
 		if got := strings.Join(lines, "; "); got != want {
 			t.Errorf("%+v:\n got %s\nwant %s\n%s", query, got, want, composetest.Problems(world.Build()))
+		}
+	}
+}
+
+// On a large site, garbage costs more than the list itself, because the daemon then collects it after little growth of its heap.
+func TestAListLeavesLittleGarbage(t *testing.T) {
+	const size = 1000
+	world := composetest.NewWorld()
+	world.Spec("Service a/app", "ports: [{port: 80}]")
+	world.Spec("Gateway a/edge", "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}]")
+	for i := range size {
+		world.Spec(fmt.Sprint("HTTPRoute a/r", i), "parentRefs: [{name: edge}], rules: [{backendRefs: [{name: app, port: 80}]}]")
+	}
+	built := world.Build()
+	for query, maxBytesPerRoute := range map[Query]uint64{{}: 300, {Routes: 20}: 100} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		count := Of(built, query).Gateways[0].RouteCount
+		runtime.ReadMemStats(&after)
+		if used := (after.TotalAlloc - before.TotalAlloc) / size; count != size || used > maxBytesPerRoute {
+			t.Errorf("%+v: %d routes with %d bytes each, want %d with at most %d", query, count, used, size, maxBytesPerRoute)
 		}
 	}
 }
