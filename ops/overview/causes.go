@@ -19,8 +19,9 @@ import (
 func Causes(status admin.Status, conditions health.List) []Attention {
 	problems := make([]Attention, len(status.Problems))
 	itemOfProblem := map[string]*Attention{}
+	expired := indexExpiredCertificates(status)
 	for i, p := range status.Problems {
-		problems[i] = describeProblem(p, status)
+		problems[i] = describeProblem(p, howToFix(p, status, expired))
 		itemOfProblem[p.ID()] = &problems[i]
 	}
 	conditions = conditions.Sorted()
@@ -68,24 +69,18 @@ func explainsMissingEndpoints(p admin.Problem, c health.Condition) bool {
 
 // foldUsersOfSecrets turns the warnings of the objects that use an invalid Secret into effects of its own problem. items[i] is problems[i].
 func foldUsersOfSecrets(problems []admin.Problem, items []Attention) []Attention {
-	invalidSecrets := map[string][]int{} // by namespace
+	invalidSecrets := newSecretIndex()
 	for i, p := range problems {
 		if p.Kind == "Secret" && p.Reason == string(problem.InvalidCertificate) && !p.Warning {
-			invalidSecrets[p.Namespace] = append(invalidSecrets[p.Namespace], i)
+			invalidSecrets.add(p.Namespace+"/"+p.Name, i)
 		}
 	}
 	for i, p := range problems {
 		if !p.Warning || p.Reason != string(problem.InvalidCertificate) {
 			continue
 		}
-		namespace, _, _ := strings.Cut(cmp.Or(p.Secret, p.Namespace), "/")
-		nearby := slices.Concat(invalidSecrets[namespace], invalidSecrets[claim.IssuedNamespace])
-		slices.Sort(nearby)
-		suspects := slices.DeleteFunc(slices.Compact(nearby), func(at int) bool {
-			return !mayBeAboutSecret(p, problems[at].Namespace+"/"+problems[at].Name)
-		})
-		if len(suspects) == 1 {
-			items[suspects[0]].Effects = append(items[suspects[0]].Effects, items[i].Sentence)
+		if at, found := invalidSecrets.findOnly(p); found {
+			items[at].Effects = append(items[at].Effects, items[i].Sentence)
 			items[i] = Attention{}
 		}
 	}
@@ -147,13 +142,14 @@ func expiringCertificates(status admin.Status) (items []Attention) {
 		return !isFromSecret || cert.NotAfter.IsZero() || !cert.ExpiresSoon(status.Time)
 	})
 	slices.SortStableFunc(expiring, func(x, y admin.Certificate) int { return x.NotAfter.Compare(y.NotAfter) })
+	mayBeReported := reportedExpiries(status.Problems)
 	for _, cert := range expiring {
 		item := Attention{
 			Severity: Warning, Topic: "certificate", Subject: cert.ID, Cause: "CertificateExpiring", Remedy: howToRenew(cert.ID, status.Source),
 		}
 		verb := "expires"
 		if cert.NotAfter.Before(status.Time) {
-			if slices.ContainsFunc(status.Problems, func(p admin.Problem) bool { return mayReportExpiryOf(p, cert) }) {
+			if mayBeReported(cert.ID) {
 				continue
 			}
 			item.Severity, item.Cause, verb = Critical, string(problem.CertificateExpired), "expired"
@@ -167,19 +163,6 @@ func expiringCertificates(status admin.Status) (items []Attention) {
 
 func isExpiry(p admin.Problem) bool { return p.Reason == string(problem.CertificateExpired) }
 
-func mayReportExpiryOf(p admin.Problem, cert admin.Certificate) bool {
-	return isExpiry(p) && mayBeAboutSecret(p, cert.ID)
-}
-
-// mayBeAboutSecret can compare only namespaces if the problem names no Secret.
-func mayBeAboutSecret(p admin.Problem, secret string) bool {
-	if p.Secret != "" {
-		return p.Secret == secret
-	}
-	namespace, _, _ := strings.Cut(secret, "/")
-	return namespace == p.Namespace || namespace == claim.IssuedNamespace
-}
-
 func howToRenew(secret string, source admin.Source) string {
 	namespace, name, _ := strings.Cut(admin.OneLine(secret), "/")
 	switch {
@@ -192,25 +175,22 @@ func howToRenew(secret string, source admin.Source) string {
 	return `printf '  tls.crt: %s\n  tls.key: %s\n' "$(base64 -w0 tls.crt)" "$(base64 -w0 tls.key)"  # put these under data of the Secret`
 }
 
-func describeProblem(p admin.Problem, status admin.Status) Attention {
+func describeProblem(p admin.Problem, remedy string) Attention {
 	place := p.Place()
 	if p.Origin != "" { // The remedy has the field.
 		place = p.Object()
 	}
 	return Attention{
 		Severity: p.Severity(), Topic: "route", Subject: strings.TrimPrefix(p.Namespace+"/"+p.Name, "/"), Cause: p.Reason,
-		Sentence: admin.OneLine(place+": ") + admin.OneLine(p.Message), Remedy: admin.OneLine(howToFix(p, status)),
+		Sentence: admin.OneLine(place+": ") + admin.OneLine(p.Message), Remedy: admin.OneLine(remedy),
 	}
 }
 
-func howToFix(p admin.Problem, status admin.Status) string {
+func howToFix(p admin.Problem, status admin.Status, expired secretIndex) string {
 	switch {
 	case isExpiry(p):
-		expired := slices.DeleteFunc(slices.Clone(status.Certificates), func(cert admin.Certificate) bool {
-			return !cert.NotAfter.Before(status.Time) || !mayReportExpiryOf(p, cert)
-		})
-		if len(expired) == 1 {
-			return howToRenew(expired[0].ID, status.Source)
+		if at, found := expired.findOnly(p); found {
+			return howToRenew(status.Certificates[at].ID, status.Source)
 		}
 		return "headgate certificates"
 	case p.Origin != "":

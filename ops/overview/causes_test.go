@@ -1,10 +1,13 @@
 package overview
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
 	"headgate/api/admin"
 	"headgate/internal/health"
+	"headgate/test/kit/growth"
 )
 
 func TestABrokenSecretOrServiceIsOneCause(t *testing.T) {
@@ -39,4 +42,23 @@ func TestFailingRoutesAreOneCauseOnlyIfTheyNameTheSameService(t *testing.T) {
 			t.Errorf("Service %q: got %+v, want %d causes", service, causes, want)
 		}
 	}
+}
+
+func TestManyExpiredAndInvalidCertificatesTakeLinearTime(t *testing.T) {
+	growth.ExpectLinear(t, 3200, func(size int) func() {
+		status := admin.Status{Time: time.Now()}
+		for i := range size {
+			name := fmt.Sprint("app", i)
+			status.Certificates = append(status.Certificates, admin.Certificate{ID: "shop/" + name, NotAfter: status.Time.Add(-time.Hour)})
+			status.Problems = append(status.Problems,
+				admin.Problem{Kind: "Ingress", Namespace: "shop", Name: name, Reason: "CertificateExpired", Secret: "shop/" + name},
+				admin.Problem{Kind: "Ingress", Namespace: "blog", Name: name, Reason: "InvalidCertificate", Secret: "blog/" + name, Warning: true},
+				admin.Problem{Kind: "Secret", Namespace: "blog", Name: name, Reason: "InvalidCertificate"})
+		}
+		return func() {
+			if causes := Causes(status, nil); len(causes) != 2*size {
+				t.Errorf("got %d causes, want one for each of the %d Secrets", len(causes), 2*size)
+			}
+		}
+	})
 }

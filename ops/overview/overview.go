@@ -90,8 +90,8 @@ func (f Facts) countBackends() (services, pods int) {
 	if f.Upstreams == nil {
 		return f.Status.Counts.Upstreams, f.Status.Counts.Endpoints
 	}
-	serviceNames := map[string]bool{}
-	podAddresses := map[netip.Addr]bool{}
+	serviceNames := make(map[string]bool, len(f.Upstreams))
+	podAddresses := make(map[netip.Addr]bool, f.Status.Counts.Endpoints)
 	for _, u := range f.Upstreams {
 		if u.ID.IsURL() {
 			continue
