@@ -29,6 +29,7 @@ type Plan struct {
 	requests   []request
 	seen       map[string]bool // the keys of the requests so far, to skip duplicates
 	notes      []string
+	noted      map[string]bool // the same notes, to skip duplicates
 }
 
 // request is sent to both gateways. Its target and header may hold secrets.
@@ -57,7 +58,11 @@ func (p *Plan) Len() int { return len(p.requests) }
 func (p *Plan) Notes() []string { return p.notes }
 
 func (p *Plan) Note(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(p.notes, text) {
+	if p.noted == nil {
+		p.noted = map[string]bool{}
+	}
+	if text := fmt.Sprintf(format, args...); !p.noted[text] {
+		p.noted[text] = true
 		p.notes = append(p.notes, text)
 	}
 }
@@ -83,8 +88,13 @@ func (p *Plan) FromObjects() {
 		}
 	}
 	ruleWithoutMethod := &rule{}
+	hasRoot := map[string]bool{}
 	for _, r := range p.rules {
 		for _, host := range p.namesFor(r.host) {
+			if hasRoot[host] {
+				continue
+			}
+			hasRoot[host] = true
 			for _, method := range p.methodsFor(ruleWithoutMethod) {
 				p.add(request{method: method, host: host, target: "/", object: cmp.Or(p.objectFor(host, "/"), r.object)})
 			}

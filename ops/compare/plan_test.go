@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/sync/source/manifests"
+	"headgate/test/kit/growth"
 )
 
 const testManifests = `
@@ -240,4 +241,15 @@ func TestParseAddress(t *testing.T) {
 			t.Errorf("%q: %v, %v; want %v", text, got, err, want)
 		}
 	}
+}
+
+func TestPlanningManyRulesOfOneHostTakesLinearTime(t *testing.T) {
+	growth.ExpectLinear(t, 16_000, func(size int) func() {
+		p := Plan{Methods: []string{"GET"}}
+		for i := range size {
+			// Each rule gets a note, because its method is not compared.
+			p.addRule(rule{object: "HTTPRoute shop/" + strconv.Itoa(i), host: "shop.test", path: "/" + strconv.Itoa(i), method: "POST"})
+		}
+		return p.FromObjects
+	})
 }
