@@ -26,10 +26,14 @@ func (m *migration) validateOutput(ctx context.Context) {
 		}
 		files := slices.Clone(dependencies)
 		byFile := map[string]*framework.Manifest{}
+		isAttached := map[*framework.Object]bool{}
+		for _, route := range gateway.Routes {
+			isAttached[route] = true
+		}
 		for i, o := range m.Manifests {
 			isRoute := slices.Contains(framework.RouteKinds(), o.Kind)
 			isOtherGateway := o.Kind == "Gateway" && o != gateway
-			isRouteOfOtherGateway := isRoute && !slices.Contains(gateway.Routes, o.From)
+			isRouteOfOtherGateway := isRoute && !isAttached[o.From]
 			if isOtherGateway || isRouteOfOtherGateway {
 				continue
 			}

@@ -8,6 +8,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/report"
 )
@@ -35,6 +36,8 @@ type Conversion struct {
 	ownInstallations []*Installation
 	// exposureByProxy says who can reach each of the product's workloads and Helm releases. It omits those that are public.
 	exposureByProxy map[*Object]Exposure
+	// foreignPoliciesByTarget is filled on demand, once the routes are final.
+	foreignPoliciesByTarget map[*Object][]foreign.Finding
 }
 
 // Objects returns the input objects of a kind, sorted by namespace and name. Two products may use the same name for a custom resource, each

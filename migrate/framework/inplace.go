@@ -27,10 +27,24 @@ type Adoption struct {
 	Policies []config.DefaultPolicy
 	// Objects are the Ingresses, routes, Gateways and ListenerSets that headgate serves as they are.
 	Objects []*Object
+
+	included   map[*Object]bool // the same as Objects
+	policyJSON map[string]bool  // the same as Policies
+}
+
+func newAdoption() *Adoption {
+	return &Adoption{included: map[*Object]bool{}, policyJSON: map[string]bool{}}
+}
+
+func (a *Adoption) include(objects ...*Object) {
+	a.Objects = append(a.Objects, objects...)
+	for _, o := range objects {
+		a.included[o] = true
+	}
 }
 
 // The receiver may be nil.
-func (a *Adoption) Includes(o *Object) bool { return a != nil && slices.Contains(a.Objects, o) }
+func (a *Adoption) Includes(o *Object) bool { return a != nil && a.included[o] }
 
 // "" stands for the Ingresses without a class. The receiver may be nil.
 func (a *Adoption) servesClass(name string) bool {
@@ -98,7 +112,8 @@ func (installation *Installation) whyNotAdopted() string {
 }
 
 func (c *Conversion) routesOf(source *Object) []*Route {
-	return slices.DeleteFunc(c.Routes(), func(r *Route) bool { return r.Source != source })
+	namesakes := c.routesFrom(keyOf(source).Key)
+	return slices.DeleteFunc(slices.Clone(namesakes), func(r *Route) bool { return r.Source != source })
 }
 
 func reportCopied(o *Object, why string) {

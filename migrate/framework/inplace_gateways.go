@@ -177,26 +177,39 @@ func filterFindings(r *Route, rule *Rule) (findings []foreign.Finding) {
 }
 
 // foreignPolicies returns the findings that the daemon will record for the old gateway's policies on a Gateway or a route.
-func (c *Conversion) foreignPolicies(target *Object) (findings []foreign.Finding) {
+func (c *Conversion) foreignPolicies(target *Object) []foreign.Finding {
+	if c.foreignPoliciesByTarget == nil {
+		c.foreignPoliciesByTarget = c.indexForeignPolicies()
+	}
+	return c.foreignPoliciesByTarget[target]
+}
+
+func (c *Conversion) indexForeignPolicies() map[*Object][]foreign.Finding {
+	byTarget := map[*Object][]foreign.Finding{}
 	for _, k := range c.product.Kinds {
 		for _, o := range c.Objects(k.Kind) {
 			for _, t := range c.Targets(o) {
-				targetsGateway := t.Gateway != nil && t.Gateway.Source == target
-				targetsRoute := t.Route != nil && t.Route.Source == target
-				if targetsGateway || targetsRoute {
-					findings = append(findings, foreign.OfPolicy(foreignPolicy(o), keyOf(target), t.Section))
+				var target *Object
+				if t.Gateway != nil {
+					target = t.Gateway.Source
+				} else {
+					target = t.Route.Source
+				}
+				if target != nil { // A generated Gateway has no source.
+					byTarget[target] = append(byTarget[target], foreign.OfPolicy(foreignPolicy(o), keyOf(target), t.Section))
 				}
 			}
 		}
 	}
-	return findings
+	return byTarget
 }
 
 func (c *Conversion) adoptGateway(g *Gateway) {
 	name := g.Source.Namespace + "/" + g.Source.Name
 	entry := config.Gateway{Name: name, Addresses: g.addresses, Exclusive: true, Shadow: !c.options.TakeOver}
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
-	c.Adoption.Objects = slices.Concat(c.Adoption.Objects, []*Object{g.Source}, g.listenerSets)
+	c.Adoption.include(g.Source)
+	c.Adoption.include(g.listenerSets...)
 
 	findings := append(c.foreignAnnotations(g.Source), c.foreignPolicies(g.Source)...)
 	c.attachTo(g.Source, attachment{policies: g.Policies, closed: g.Closed, findings: findings})
@@ -225,7 +238,7 @@ func (c *Conversion) assignAddresses(m *Manifest, g *Gateway) {
 }
 
 func (c *Conversion) adoptRoute(r *Route) {
-	c.Adoption.Objects = append(c.Adoption.Objects, r.Source)
+	c.Adoption.include(r.Source)
 	if !r.IsHTTP() {
 		return
 	}

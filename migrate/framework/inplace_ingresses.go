@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
+	"headgate/migrate/overlap"
 )
 
 // unusedPrefix is an annotation prefix that no Helm chart uses. By default, headgate applies the annotations of ingress-nginx, but the old
@@ -32,6 +33,12 @@ type classPlan struct {
 	addresses   []netip.Addr // from --class-address; empty if the class uses the addresses that the edge hosts share
 	ingresses   []*Object
 	copyReasons map[*Object]string
+
+	isInClass            map[*Object]bool // the same as ingresses
+	inputHasIngressNginx bool
+	pathsByHost          map[string][]ingressPath // of the ingresses
+	routesByHost         overlap.Index            // positions in gateway.routes
+	samplesByHost        map[string][]sample      // filled on demand
 }
 
 func (c *Conversion) adoptClasses() {
@@ -45,6 +52,7 @@ func (c *Conversion) adoptClasses() {
 			c.RequireReview(installation.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.classNames[0], why)
 			continue
 		}
+		p.indexHosts()
 		plans = append(plans, p)
 	}
 	if len(plans) == 0 {
@@ -75,12 +83,16 @@ func (p *classPlan) reportProtectedCatchAlls() {
 }
 
 func (c *Conversion) planClass(installation *Installation) *classPlan {
-	p := &classPlan{Conversion: c, installation: installation, classNames: slices.Clone(installation.Scope.Classes)}
+	p := &classPlan{
+		Conversion: c, installation: installation, classNames: slices.Clone(installation.Scope.Classes),
+		isInClass: map[*Object]bool{}, inputHasIngressNginx: c.inputHasIngressNginx(),
+	}
 	for _, r := range c.routes {
-		if r.Installation != installation || r.Source.Kind != "Ingress" || slices.Contains(p.ingresses, r.Source) {
+		if r.Installation != installation || r.Source.Kind != "Ingress" || p.isInClass[r.Source] {
 			continue
 		}
 		p.ingresses = append(p.ingresses, r.Source)
+		p.isInClass[r.Source] = true
 		if name := ClassOf(r.Source); name != "" && !slices.Contains(p.classNames, name) {
 			p.classNames = append(p.classNames, name)
 		}
@@ -224,7 +236,7 @@ func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Ob
 	copyByHost := map[string]*Object{}
 	var portRedirects []*Route
 	for _, r := range p.routes {
-		inPlace := slices.Contains(p.ingresses, r.Source) && copyReasons[r.Source] == ""
+		inPlace := p.isInClass[r.Source] && copyReasons[r.Source] == ""
 		matchesByHostname := r.IsHTTP() || r.Kind == "TLSRoute"
 		if inPlace || !matchesByHostname || !slices.Contains(r.Gateways, p.gateway) {
 			continue
@@ -254,7 +266,7 @@ func (p *classPlan) whyIngressNeedsCopy(o *Object) string {
 	}
 	// Normally the migration turns off the annotations of ingress-nginx, because the old gateway has ignored them. That is not possible if the
 	// edge hosts must also serve Ingresses that need them.
-	if p.inputHasIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
+	if p.inputHasIngressNginx && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
 		return "headgate would apply its ingress-nginx annotations, which the old gateway ignores"
 	}
 	if slices.ContainsFunc(p.gateway.checks, func(check gatewayCheck) bool { return slices.Contains(check.sourcesWithoutCheck, o) }) {
@@ -313,10 +325,12 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 
 // A TLS entry without a secretName is included, as a key with an empty Name.
 func (p *classPlan) secretsFor(host string) (secrets []snapshot.Key) {
-	for _, o := range p.ingresses {
-		if !slices.ContainsFunc(pathsOf(o), func(path ingressPath) bool { return path.host == host }) {
+	var o *Object
+	for _, path := range p.pathsByHost[host] {
+		if path.ingress == o {
 			continue
 		}
+		o = path.ingress
 		for _, tls := range o.Get("spec.tls").Items() {
 			entryCoversHost := ShareHost(tls.Key("hosts").Texts(), []string{host})
 			if entryCoversHost {
@@ -385,7 +399,7 @@ func (p *classPlan) writeClass() {
 }
 
 func (p *classPlan) adoptIngress(o *Object) {
-	p.Adoption.Objects = append(p.Adoption.Objects, o)
+	p.Adoption.include(o)
 	differences := p.compareRequests(o, p.chosenRedirectMode).notes
 	for _, note := range slices.Sorted(maps.Keys(differences)) {
 		o.Get("metadata.name").Note("%s", note)

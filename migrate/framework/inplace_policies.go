@@ -2,13 +2,13 @@ package framework
 
 import (
 	"cmp"
-	"reflect"
 	"slices"
 
 	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
+	"headgate/migrate/report"
 )
 
 // In an in-place migration, headgate serves the old gateway's objects unchanged, so they cannot reference an EdgePolicy themselves. This
@@ -216,7 +216,8 @@ func (c *Conversion) withFingerprint(referrer *Object, toReplace claim.Replaced)
 }
 
 func (c *Conversion) addEntry(entry config.DefaultPolicy) {
-	if !slices.ContainsFunc(c.Adoption.Policies, func(other config.DefaultPolicy) bool { return reflect.DeepEqual(other, entry) }) {
+	if text := report.CompactJSON(entry); !c.Adoption.policyJSON[text] {
+		c.Adoption.policyJSON[text] = true
 		c.Adoption.Policies = append(c.Adoption.Policies, entry)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/overlap"
 )
 
 // This file decides whether headgate can serve an Ingress of the old gateway unchanged ("in place"). Sample requests are routed as the old
@@ -69,15 +71,12 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 			result.conflict = fmt.Sprintf("its path %s may be a regular expression", ownPath.path)
 			return result
 		}
-		pathsOnHost := p.ingressPathsOnHost(ownPath.host)
 		redirects := mode == redirectAlways
 		if mode == redirectWithTLS {
 			redirects = len(p.secretsFor(ownPath.host)) > 0
 		}
-		for _, samplePath := range p.samplePaths(ownPath.host, pathsOnHost) {
-			inHeadgate := matchInHeadgate(pathsOnHost, samplePath)
-			oldHTTPRule := p.oldGatewayRule(gatewayv1.HTTPProtocolType, ownPath.host, samplePath)
-			oldHTTPSRule := p.oldGatewayRule(gatewayv1.HTTPSProtocolType, ownPath.host, samplePath)
+		for _, request := range p.samplesOf(ownPath.host) {
+			inHeadgate, oldHTTPRule, oldHTTPSRule := request.inHeadgate, request.oldHTTPRule, request.oldHTTPSRule
 			// The old gateway may have sent the request to another object, such as a catch-all route. A route that merely redirects a whole
 			// port to HTTPS does not count.
 			oldRoute := cmp.Or(oldHTTPSRule.route, oldHTTPRule.route)
@@ -90,8 +89,8 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 			if !reachesIngressInHeadgate && !reachedIngressBefore {
 				continue
 			}
-			request := sample{host: ownPath.host, path: samplePath, inHeadgate: inHeadgate, redirected: redirects}
-			p.compareSchemes(&result, request, oldHTTPRule, oldHTTPSRule)
+			request.redirected = redirects
+			p.compareSchemes(&result, request)
 			if result.conflict != "" {
 				return result
 			}
@@ -100,21 +99,54 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 	return result
 }
 
-func (p *classPlan) ingressPathsOnHost(host string) (paths []ingressPath) {
+func (p *classPlan) indexHosts() {
+	p.pathsByHost, p.samplesByHost = map[string][]ingressPath{}, map[string][]sample{}
 	for _, ingress := range p.ingresses {
-		paths = append(paths, slices.DeleteFunc(pathsOf(ingress), func(path ingressPath) bool { return path.host != host })...)
+		for _, path := range pathsOf(ingress) {
+			p.pathsByHost[path.host] = append(p.pathsByHost[path.host], path)
+		}
 	}
-	return paths
+	for i, r := range p.gateway.routes {
+		for _, host := range r.Hostnames {
+			p.routesByHost.Add(overlap.Area{Host: host}, i)
+		}
+		if len(r.Hostnames) == 0 {
+			p.routesByHost.Add(overlap.Area{}, i)
+		}
+	}
 }
 
-// sample is a request, and what headgate does with it if the Ingresses are served in place.
+// sample is a request, and what the old gateway does with it, and headgate if the Ingresses are served in place.
 type sample struct {
-	host, path string
-	inHeadgate ingressPath // the path that matches; the zero value means 404
-	redirected bool        // whether headgate redirects the HTTP request to HTTPS
+	host, path                string
+	oldHTTPRule, oldHTTPSRule matchedRule
+	inHeadgate                ingressPath // the path that matches; the zero value means 404
+	redirected                bool        // whether headgate redirects the HTTP request to HTTPS
 }
 
-func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
+// samplesOf leaves sample.redirected false, because that depends on the redirect mode.
+func (p *classPlan) samplesOf(host string) []sample {
+	if samples, known := p.samplesByHost[host]; known {
+		return samples
+	}
+	var routes []*Route
+	for _, at := range p.routesByHost.Find(overlap.Area{Host: host}) {
+		if _, serves := rankHost(p.gateway.routes[at].Hostnames, host); serves {
+			routes = append(routes, p.gateway.routes[at])
+		}
+	}
+	for _, path := range samplePaths(p.pathsByHost[host], routes) {
+		p.samplesByHost[host] = append(p.samplesByHost[host], sample{
+			host: host, path: path, inHeadgate: matchInHeadgate(p.pathsByHost[host], path),
+			oldHTTPRule:  oldGatewayRule(routes, gatewayv1.HTTPProtocolType, host, path),
+			oldHTTPSRule: oldGatewayRule(routes, gatewayv1.HTTPSProtocolType, host, path),
+		})
+	}
+	return p.samplesByHost[host]
+}
+
+func (p *classPlan) compareSchemes(result *comparison, s sample) {
+	oldHTTPRule, oldHTTPSRule := s.oldHTTPRule, s.oldHTTPSRule
 	wasServedOverHTTP := oldHTTPRule.rule != nil && !redirectsToHTTPS(oldHTTPRule.rule)
 	servedInHeadgate := s.inHeadgate.ingress != nil
 	if servedInHeadgate {
@@ -126,7 +158,7 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, ol
 			result.conflict = "it is served only over HTTPS, but headgate would also serve it over HTTP like the other Ingresses"
 			return
 		}
-		result.noteSchemeDifferences(s, oldHTTPRule, oldHTTPSRule)
+		result.noteSchemeDifferences(s)
 	}
 	if wasServedOverHTTP {
 		p.compareBackends(result, s, oldHTTPRule)
@@ -137,13 +169,13 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, ol
 	}
 }
 
-func (result *comparison) noteSchemeDifferences(s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
+func (result *comparison) noteSchemeDifferences(s sample) {
 	switch {
-	case s.redirected && oldHTTPRule.rule == nil:
+	case s.redirected && s.oldHTTPRule.rule == nil:
 		result.notes["requests over HTTP are redirected to HTTPS, instead of getting 404"] = true
 	case s.redirected:
 		result.notes["the redirect to HTTPS has the status 308; the key http.redirectCode changes that"] = true
-	case oldHTTPSRule.rule == nil:
+	case s.oldHTTPSRule.rule == nil:
 		result.notes["headgate also serves this Ingress over HTTPS"] = true
 	}
 }
@@ -186,15 +218,12 @@ func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matche
 // Routing can only change at a configured path, so the samples lie at and around the paths of the host's Ingresses, and of all converted
 // rules that may get its requests. For /admin, the samples are /admin, /admin/, /admin/~, /admin~ and /~/admin. The "~" is a literal
 // character that stands in for any other text, such as ".php".
-func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
+func samplePaths(paths []ingressPath, routes []*Route) []string {
 	var boundaries []string
 	for _, path := range paths {
 		boundaries = append(boundaries, path.path)
 	}
-	for _, r := range p.gateway.routes {
-		if _, serves := rankHost(r.Hostnames, host); !serves {
-			continue
-		}
+	for _, r := range routes {
 		for _, rule := range r.Rules {
 			for _, m := range rule.Matches {
 				kind, value := PathOf(m)
@@ -232,15 +261,15 @@ func hasPathPrefix(requestPath, prefix string) bool {
 }
 
 // oldGatewayRule ranks the converted rules as headgate does, for a GET request without special headers.
-func (p *classPlan) oldGatewayRule(protocol gatewayv1.ProtocolType, host, path string) (best matchedRule) {
+func oldGatewayRule(routesOfHost []*Route, protocol gatewayv1.ProtocolType, host, path string) (best matchedRule) {
 	isIngressListener := func(l Listener) bool {
 		onIngressPort := l.Port == 80 || l.Port == 443
 		return onIngressPort && l.Protocol == protocol
 	}
 	var bestRank []int
-	for _, r := range p.gateway.routes {
-		hostRank, serves := rankHost(r.Hostnames, host)
-		if !serves || !slices.ContainsFunc(r.On, isIngressListener) {
+	for _, r := range routesOfHost {
+		hostRank, _ := rankHost(r.Hostnames, host)
+		if !slices.ContainsFunc(r.On, isIngressListener) {
 			continue
 		}
 		for _, rule := range r.Rules {

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -50,6 +51,29 @@ func TestInPlace(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// Allocations stand in for time, because they do not depend on the machine.
+func TestTheCostOfServingIngressesInPlaceGrowsLinearly(t *testing.T) {
+	allocatedFor := func(size int) uint64 {
+		var input strings.Builder
+		for i := range size {
+			fmt.Fprintf(&input, "---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: app%d}, spec: {ingressClassName: kong, "+
+				"rules: [{host: app%[1]d.test, http: {paths: [{path: /, pathType: Prefix, "+
+				"backend: {service: {name: a, port: {number: 80}}}}]}}]}}\n", i)
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		got := convertInPlace(t, input.String())
+		runtime.ReadMemStats(&after)
+		if classes := got["ingressClasses"]; !strings.Contains(classes, "kong") || strings.Contains(classes, "except") {
+			t.Fatalf("not all Ingresses are served in place: %v", got)
+		}
+		return after.TotalAlloc - before.TotalAlloc
+	}
+	if small, large := allocatedFor(50), allocatedFor(200); large > 5*small {
+		t.Errorf("50 Ingresses take %d KiB, and 200 take %d KiB", small>>10, large>>10)
 	}
 }
 
