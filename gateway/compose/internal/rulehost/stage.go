@@ -3,6 +3,7 @@ package rulehost
 import (
 	"iter"
 	"maps"
+	"slices"
 
 	"headgate/gateway/compose/internal/collection"
 	"headgate/gateway/compose/internal/core"
@@ -34,7 +35,8 @@ func New(state *core.State, routes *routing.Stage) *Stage {
 
 func (st *Stage) Build(backends routing.BackendCache) iter.Seq[model.HostKey] {
 	toMerge := map[model.HostKey]struct{}{}
-	for name := range st.Inputs.DirtyRoutes {
+	// In random order, the routes of one Service would take quadratic time to enter its sorted list of users.
+	for _, name := range slices.Sorted(maps.Keys(st.Inputs.DirtyRoutes)) {
 		st.buildParts(name, backends, toMerge)
 	}
 	for key := range toMerge {
