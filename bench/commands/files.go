@@ -24,7 +24,7 @@ func fileJobs() []fileJob {
 func measureFiles(ctx context.Context, s *stage.Stage, opts options, r *results) error {
 	for i, job := range fileJobs() {
 		name := job.name + "/" + nameOf(job.line)
-		if !r.wants(name) {
+		if !r.wants(name) || ctx.Err() != nil {
 			continue
 		}
 		for _, routes := range opts.sizes() {
@@ -37,9 +37,7 @@ func measureFiles(ctx context.Context, s *stage.Stage, opts options, r *results)
 				return err
 			}
 			run := func() (time.Duration, error) { return runCommand(ctx, opts.headgate, dir, job.line) }
-			if err := r.sample(name, size, linearBudget, run); err != nil {
-				return err
-			}
+			r.sample(ctx, name, size, linearBudget, run)
 		}
 	}
 	return nil

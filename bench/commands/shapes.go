@@ -160,7 +160,10 @@ func conversions() []fileJob {
 	keepalived := inOneFile("keepalived", "vrrp_instance a {\ninterface eth0\nvirtual_router_id 1\nvirtual_ipaddress {\n192.0.2.10\n}\n}\n",
 		"virtual_server 192.0.2.10 <port> {\nreal_server <ip> 80 {\n}\n}\n")
 	keepalived.routesPerUnit = 2 // The command refuses files above 1 MiB.
+	inPlace := convert("kong", deployment("kong:3.8", ""), ownIngress("kong", ""))
+	inPlace.name, inPlace.line = "in_place", "migrate kong site --in-place --out out --force"+findings
 	return []fileJob{
+		inPlace,
 		convert("ingress-nginx", deployment("ingress-nginx/controller:v1.12.0", "/nginx-ingress-controller")+
 			ingressClass("nginx", "k8s.io/ingress-nginx"), allowList),
 		convert("traefik", deployment("traefik:v3.3", "'--entrypoints.web.address=:80', --providers.kubernetescrd"),

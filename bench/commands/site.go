@@ -2,10 +2,13 @@ package main
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -19,16 +22,18 @@ import (
 const (
 	httpAddress, httpsAddress = "127.0.0.1:8000", "127.0.0.1:8443"
 	loadTimeout               = 10 * time.Minute
+	applyExtra                = "apply extra --filename extra.yaml"
 )
 
-// siteCommands run in this order against a daemon. <run> differs in each run, so that each run has something to do.
+// siteCommands run in this order against a daemon, after siteRequests. <run> differs in each run, so that each run has something to do.
+// The changes come first, because the daemon keeps the builder of its previews only for a minute.
 func siteCommands() []string {
 	return []string{
+		applyExtra, "get", "get extra", "rollback extra", "delete extra --dry-run",
 		"status" + findings, "routes", "routes app0.test", "backends", "backends team0/app0", "gateways", "services", "certificates", "reach",
 		"explain http://app0.test/p0" + findings, "top --once", "clusters" + findings, "__complete routes app1", "__complete backends team1",
-		"diff" + findings, "check" + findings, "doctor" + findings, "reload", "log-level", "token list", "dashboard",
-		"support-bundle --out bundle<run>.tar.gz", "backup --out backup<run>.tar.gz",
-		"apply extra --filename extra.yaml", "get", "get extra", "rollback extra", "delete extra --dry-run",
+		"reload", "log-level", "token list", "dashboard", "backup --out backup<run>.tar.gz",
+		"diff" + findings, "check" + findings, "doctor" + findings, "support-bundle --out bundle<run>.tar.gz",
 		"compare --old http://" + httpAddress + " --new http://" + httpAddress + " --host app0.test --rate 10000" + findings,
 	}
 }
@@ -64,31 +69,44 @@ type site struct {
 
 func measureSites(ctx context.Context, s *stage.Stage, opts options, r *results) error {
 	for i, shape := range servedShapes() {
-		wantsCommand := slices.ContainsFunc(siteCommands(), func(line string) bool { return r.wants(shape.name + "/" + nameOf(line)) })
-		wantsRequest := slices.ContainsFunc(siteRequests(), func(q admin.Request) bool { return r.wants(requestName(shape, q)) })
-		if !wantsCommand && !wantsRequest {
+		if len(wantedRows(r, shape)) == 0 {
 			continue
 		}
 		for _, size := range opts.sizes() {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
 			running, err := startSite(ctx, s, opts, fmt.Sprintf("s%d-%d", i, size), shape, size)
+			if err == nil {
+				running.measure(ctx, r, shape, size)
+			}
+			if running != nil { // The next daemon needs the ports.
+				err = errors.Join(err, running.Stop(ctx))
+			}
 			if err != nil {
-				return err
-			}
-			if err := running.measure(ctx, r, shape, size); err != nil {
-				return err
-			}
-			if err := running.Stop(ctx); err != nil {
-				return err
+				r.fail(shape.name, size, err)
+				break
 			}
 		}
 	}
 	return nil
 }
 
+func wantedRows(r *results, s shape) (names []string) {
+	for _, line := range siteCommands() {
+		names = append(names, s.name+"/"+nameOf(line))
+	}
+	for _, request := range siteRequests() {
+		names = append(names, requestName(s, request))
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !r.wants(name) })
+}
+
 func requestName(s shape, request admin.Request) string {
 	return s.name + "/" + request.Method + " " + request.Path
 }
 
+// startSite also returns the site of a daemon that has not become ready.
 func startSite(ctx context.Context, s *stage.Stage, opts options, name string, shape shape, size int) (*site, error) {
 	dir, err := s.Folder(name + "-work")
 	if err != nil {
@@ -106,35 +124,33 @@ func startSite(ctx context.Context, s *stage.Stage, opts options, name string, s
 		}
 		return nil
 	})
-	if err != nil {
+	if g == nil {
 		return nil, err
 	}
-	running := &site{Gateway: g, binary: opts.headgate, dir: dir}
-	for range 2 { // A rollback needs two versions.
-		if _, err := running.run(ctx, "apply extra --filename extra.yaml"); err != nil {
-			return nil, err
-		}
-	}
-	return running, nil
+	return &site{Gateway: g, binary: opts.headgate, dir: dir}, err
 }
 
-func (s *site) measure(ctx context.Context, r *results, shape shape, size int) error {
-	for _, line := range siteCommands() {
-		run := func() (time.Duration, error) { return s.run(ctx, line) }
-		if err := r.sample(shape.name+"/"+nameOf(line), size, linearBudget, run); err != nil {
-			return err
+func (s *site) measure(ctx context.Context, r *results, shape shape, size int) {
+	defer s.Scraper.Pause()() // A scrape would count towards some operation.
+
+	// The first apply builds the whole site again, so it runs only for the rows that need its manifest or its builder.
+	if slices.ContainsFunc(wantedRows(r, shape), regexp.MustCompile(`extra|/manifests|POST /diff`).MatchString) {
+		for range 2 { // A rollback needs two versions.
+			if _, err := s.run(ctx, applyExtra); err != nil {
+				r.fail(shape.name, size, err)
+				break
+			}
 		}
 	}
 	for _, request := range siteRequests() {
 		request.Timeout = loadTimeout
-		send := func() (time.Duration, error) {
-			return s.daemonCPU(func() error { return admin.Call(ctx, s.RuntimeDir(), request, new(any)) })
-		}
-		if err := r.sample(requestName(shape, request), size, linearBudget, send); err != nil {
-			return err
-		}
+		r.sample(ctx, requestName(shape, request), size, linearBudget, func() (time.Duration, error) {
+			return s.daemonCPU(func() error { return admin.Call(ctx, s.RuntimeDir(), request, new(json.RawMessage)) })
+		})
 	}
-	return nil
+	for _, line := range siteCommands() {
+		r.sample(ctx, shape.name+"/"+nameOf(line), size, linearBudget, func() (time.Duration, error) { return s.run(ctx, line) })
+	}
 }
 
 // run returns the CPU time of a command and of the daemon meanwhile.

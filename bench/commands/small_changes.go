@@ -35,8 +35,9 @@ func measureSmallChanges(ctx context.Context, s *stage.Stage, opts options, r *r
 	if err != nil {
 		return err
 	}
+	defer host.Scraper.Pause()()
 	operations := []func() (time.Duration, error){
-		func() (time.Duration, error) { return host.run(ctx, "apply extra --filename extra.yaml") },
+		func() (time.Duration, error) { return host.run(ctx, applyExtra) },
 		func() (time.Duration, error) { return host.daemonCPU(func() error { return review(ctx, c) }) },
 		func() (time.Duration, error) {
 			return host.daemonCPU(func() error { return host.changeEndpoint(ctx, c) })
@@ -54,9 +55,7 @@ func measureSmallChanges(ctx context.Context, s *stage.Stage, opts options, r *r
 			return err
 		}
 		for i, operation := range operations {
-			if err := r.sample(names[i], size, smallChangeBudget, operation); err != nil {
-				return err
-			}
+			r.sample(ctx, names[i], size, smallChangeBudget, operation)
 		}
 	}
 	return host.Stop(ctx)
