@@ -19,8 +19,7 @@ func ingressWithoutClass(name string) string {
 }
 
 // Kubernetes assigns a default IngressClass only to Ingresses that are created after the class. A fresh headgate installation ignores older
-// Ingresses without a class. Previous releases did serve such Ingresses, so they must stay served after an upgrade. A host recognizes an
-// upgrade by the leader-election Lease: the Lease exists, but lacks the annotation that the current release writes.
+// Ingresses without a class, unless the leader-election Lease lists them as served.
 func TestDefaultIngressClassAndOlderIngresses(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
@@ -59,14 +58,18 @@ spec: {controller: headgate.io/ingress}
 	})
 	freshHost.stop()
 
-	// Simulate an upgrade: previous releases did not write this annotation.
-	patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:null}}}`, snapshot.ClasslessAnnotation)
+	// An earlier host has served this Ingress, and has recorded that.
+	patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:"shop/old"}}}`, snapshot.ClasslessAnnotation)
 	if _, err := leases.Patch(t.Context(), "edge-status", types.MergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	upgradedHost := startGateway(t, kubeconfig)
-	upgradedHost.awaitStatusCode("http://new.test/", served)
-	upgradedHost.awaitStatusCode("http://old.test/", served)
+	startHostThatServesBoth := func() {
+		host := startGateway(t, kubeconfig)
+		host.awaitStatusCode("http://unknown.test/", http.StatusNotFound) // Until its routes are loaded, every request gets 503.
+		host.awaitStatusCode("http://new.test/", served)
+		host.awaitStatusCode("http://old.test/", served)
+	}
+	startHostThatServesBoth()
 	product.Eventually(t, func() error {
 		list, err := cluster.Client.EventsV1().Events("shop").List(t.Context(), metav1.ListOptions{})
 		if err != nil {
@@ -79,7 +82,5 @@ spec: {controller: headgate.io/ingress}
 		}
 		return fmt.Errorf("no Event names the class to set: %d Events", len(list.Items))
 	})
-	joiningHost := startGateway(t, kubeconfig)
-	joiningHost.awaitStatusCode("http://new.test/", served)
-	joiningHost.awaitStatusCode("http://old.test/", served)
+	startHostThatServesBoth() // It joins while the first one leads.
 }
