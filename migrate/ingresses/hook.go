@@ -44,8 +44,15 @@ func Convert(c *framework.Conversion, object *framework.Object, hook func(*frame
 				r.Rules = append(r.Rules, rule)
 			}
 		}
+		for _, p := range h.leftOut {
+			fieldOfPath(object, p).Note("this path is left out, because the Ingress lists it twice; the first one is converted")
+		}
 		hook(c.AddRoute(r))
 	}
+}
+
+func fieldOfPath(ingress *framework.Object, p path) framework.Field {
+	return ingress.Get("spec.rules").Items()[p.Rule].Get("http.paths").Items()[p.Index]
 }
 
 // plainRule returns nil if no request can match the path, such as "/a//b".
@@ -53,8 +60,7 @@ func (t *translation) plainRule(c *framework.Conversion, object *framework.Objec
 	pathField := object.Get("spec.defaultBackend")
 	backend := object.Get("spec.defaultBackend")
 	if !p.IsFallback() {
-		ingressRule := object.Get("spec.rules").Items()[p.Rule]
-		pathField = ingressRule.Get("http.paths").Items()[p.Index]
+		pathField = fieldOfPath(object, p)
 		backend = pathField.Key("backend")
 	}
 	match := t.convertMatch(p)

@@ -173,6 +173,9 @@ func (a *access) whyUnconverted(p path) string {
 }
 
 func (t *translation) haveSameAccess(a, b *claim.Claim) bool {
+	if a == b { // Convert reads a single Ingress, and not its access control.
+		return true
+	}
 	first, second := t.access[a], t.access[b]
 	return a.AccessFingerprint == b.AccessFingerprint && a.FailClosedReason == b.FailClosedReason &&
 		reflect.DeepEqual(first.checksSpec, second.checksSpec) && slices.Equal(first.policyRefs, second.policyRefs)
