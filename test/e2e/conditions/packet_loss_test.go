@@ -26,8 +26,12 @@ const nodeManifest = `{apiVersion: v1, kind: Node, metadata: {name: node1}, spec
 func startNode(t *testing.T) *netns.Namespace {
 	needs.OrSkip(t, netns.Isolated(), needs.Programs("nft"))
 	node := netns.New(t)
-	_, err := node.Shell(fmt.Sprintf(`ip link add eth0 type veth peer name node1 netns %d
-		ip address add 198.51.100.2/24 dev eth0; ip link set eth0 up; ip route add local 10.245.1.0/24 dev lo`, os.Getpid()))
+	// A process ID would mean the namespace of the main thread, which may be the very thread that enters the node.
+	own, err := os.Open("/proc/thread-self/ns/net")
+	product.Must(t, err)
+	defer own.Close()
+	_, err = node.Shell(fmt.Sprintf(`ip link add eth0 type veth peer name node1 netns /proc/%d/fd/%d
+		ip address add 198.51.100.2/24 dev eth0; ip link set eth0 up; ip route add local 10.245.1.0/24 dev lo`, os.Getpid(), own.Fd()))
 	product.Must(t, err)
 	product.Must(t, exec.Command("sh", "-ec",
 		"ip address add 198.51.100.1/24 dev node1; ip link set node1 up; ip route add 10.245.1.0/24 via 198.51.100.2").Run())
