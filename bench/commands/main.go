@@ -24,7 +24,7 @@ type options struct {
 	only                  *regexp.Regexp
 }
 
-func (o options) sizes() []int { return []int{o.routes / 100, o.routes / 10, o.routes} }
+func sizesUpTo(routes int) []int { return []int{routes / 100, routes / 10, routes} }
 
 func main() {
 	opts := options{routes: 20_000, only: regexp.MustCompile("")}

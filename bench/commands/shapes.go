@@ -14,6 +14,8 @@ type shape struct {
 	shared map[string]string
 	// perRoute is written once for each route, with the placeholders of expand. Texts for the same path are joined.
 	perRoute map[string]string
+	// maxServed is the largest size that a daemon serves in full, or 0 if there is no such limit.
+	maxServed int
 }
 
 // inFiles returns a shape that keeps 1,000 routes in a file.
@@ -102,9 +104,11 @@ func httpRoute(metadata, host, path, backend string) string {
 func servedShapes() []shape {
 	const controller, inTeam0 = "headgate.io/ingress", "name: app<n>, namespace: team0"
 	class, backend := ingressClass("headgate", controller), service(ownName)+endpoints()
+	oneHost := inFiles("one_host", class+service(sharedName), ingress(inTeam0, "headgate", "app0.test", "/p<n>", "app0"))
+	oneHost.maxServed = 8000 // Further Ingresses would exceed the namespace's share of the host.
 	return []shape{
 		inFiles("hosts", class, ownIngress("headgate", ""), backend),
-		inFiles("one_host", class+service(sharedName), ingress(inTeam0, "headgate", "app0.test", "/p<n>", "app0")),
+		oneHost,
 		inFiles("httproutes", class+gateway(controller), httpRoute(ownName, ownHost, "/", "app<n>"), backend),
 		inFiles("httproutes_one_host", class+gateway(controller)+service(sharedName), httpRoute(inTeam0, "app0.test", "/p<n>", "app0")),
 		inFiles("policies", class, ownIngress("headgate", "headgate.io/policies: app<n>"), backend,

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -72,7 +73,7 @@ func measureSites(ctx context.Context, s *stage.Stage, opts options, r *results)
 		if len(wantedRows(r, shape)) == 0 {
 			continue
 		}
-		for _, size := range opts.sizes() {
+		for _, size := range sizesUpTo(min(opts.routes, cmp.Or(shape.maxServed, opts.routes))) {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
