@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"headgate/api/admin"
@@ -450,9 +451,12 @@ func (e *explainer) modelRoute() *model.Route {
 		return nil
 	}
 	for _, route := range h.Routes {
+		if !isSamePathMatch(route.Match.Path, routing.Route) {
+			continue
+		}
 		s := route.Source
 		sameSource := [5]string{s.Kind, s.Namespace, s.Name, s.Service, s.Port} == routing.Route.Source
-		if isSamePathMatch(route.Match.Path, routing.Route) && route.Match.When.String() == routing.Route.When && sameSource {
+		if sameSource && route.Match.When.String() == routing.Route.When {
 			return route
 		}
 	}
@@ -573,10 +577,14 @@ func (e *explainer) addProblems() {
 		return
 	}
 	involved := e.involvedObjects()
-	ingressesWithSameHost := map[objectName]bool{}
-	for _, ingress := range e.ingressesOfHost() {
-		ingressesWithSameHost[objectName{"Ingress", ingress.Namespace, ingress.Name}] = true
-	}
+	// Few requests need this set, and a host may have thousands of Ingresses.
+	ingressesWithSameHost := sync.OnceValue(func() map[objectName]bool {
+		names := map[objectName]bool{}
+		for _, ingress := range e.ingressesOfHost() {
+			names[objectName{"Ingress", ingress.Namespace, ingress.Name}] = true
+		}
+		return names
+	})
 	noRouteMatched := e.Source == nil
 	for _, p := range e.Result.Problems {
 		object := objectName{p.Object.Kind, p.Object.Namespace, p.Object.Name}
@@ -584,7 +592,7 @@ func (e *explainer) addProblems() {
 		// Another Ingress of the host might have served the request, if its problem had not kept it from doing so. That is plausible if no route
 		// matched, or if the problem is a conflict over a host or path.
 		mayHaveLostRequest := noRouteMatched || isConflict
-		fromRivalIngress := ingressesWithSameHost[object] && mayHaveLostRequest
+		fromRivalIngress := mayHaveLostRequest && ingressesWithSameHost()[object]
 		// An unreadable file might contain the missing route.
 		mayHideRoute := noRouteMatched && p.Reason == problem.UnreadableInput
 		if involved[object] || fromRivalIngress || mayHideRoute {

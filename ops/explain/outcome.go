@@ -9,6 +9,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/ingress"
 )
 
@@ -213,7 +214,7 @@ func (e *explainer) hintAtUnservedIngresses() {
 		return
 	}
 	for _, candidate := range e.ingressesOfHost() {
-		if slices.Contains(e.Result.ServedObjects[ingress.Kind], candidate.Key) {
+		if _, isServed := slices.BinarySearchFunc(e.Result.ServedObjects[ingress.Kind], candidate.Key, snapshot.Key.Compare); isServed {
 			continue
 		}
 		class := candidate.Annotations["kubernetes.io/ingress.class"]
