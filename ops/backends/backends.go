@@ -71,7 +71,7 @@ func ListAll(ctx context.Context, proxy Proxy, configured []*model.Upstream) (Li
 	for _, u := range overview.Upstreams {
 		liveByName[u.Upstream] = u
 	}
-	out := List{Revision: overview.Revision, Upstreams: []Upstream{}}
+	out := List{Revision: overview.Revision, Upstreams: make([]Upstream, 0, len(configured))}
 	for _, u := range configured {
 		summary := summarize(u)
 		live, isReported := liveByName[summary.Upstream]
