@@ -145,12 +145,26 @@ func (s *site) measure(ctx context.Context, r *results, shape shape, size int) {
 	}
 	for _, request := range siteRequests() {
 		request.Timeout = loadTimeout
+		if r.wants(requestName(shape, request)) {
+			s.awaitIdle(ctx)
+		}
 		r.sample(ctx, requestName(shape, request), size, linearBudget, func() (time.Duration, error) {
 			return s.daemonCPU(func() error { return admin.Call(ctx, s.RuntimeDir(), request, new(json.RawMessage)) })
 		})
 	}
 	for _, line := range siteCommands() {
 		r.sample(ctx, shape.name+"/"+nameOf(line), size, linearBudget, func() (time.Duration, error) { return s.run(ctx, line) })
+	}
+}
+
+// awaitIdle lets the daemon finish a garbage collection or a save, which can outlast all runs of a short request. It gives up silently,
+// because the request then reports a dead daemon.
+func (s *site) awaitIdle(ctx context.Context) {
+	const window, maxWindows = 200 * time.Millisecond, 50
+	for range maxWindows {
+		if spent, err := s.daemonCPU(func() error { return stage.Wait(ctx, window) }); err != nil || spent < window/100 {
+			return
+		}
 	}
 }
 
