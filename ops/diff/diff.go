@@ -187,11 +187,12 @@ func (c *comparison) validateRegexes(ctx context.Context, patterns []string) map
 }
 
 func (c *comparison) noteUnfetchedInputs(objects *snapshot.Snapshot, result *compose.Result) {
-	isResolved := func(name string) bool {
-		return slices.ContainsFunc(objects.Resolutions, func(r *snapshot.Resolution) bool { return r.Name == name })
+	isResolved := map[string]bool{}
+	for _, r := range objects.Resolutions {
+		isResolved[r.Name] = true
 	}
 	for _, name := range result.ExternalNames {
-		if !isResolved(name) {
+		if !isResolved[name] {
 			c.addNote("the external name %s is not resolved: its endpoints are not compared", name)
 		}
 	}

@@ -66,14 +66,18 @@ func (c *schemaCheck) walk(fullPath, parent, name string, value any) {
 }
 
 func addSchemaProblems(problems, violations []problem.Problem, built *compose.Result) []problem.Problem {
-	existing := problems // This slice keeps its length while problems grows, so that one violation cannot suppress another.
+	errorsByObject := map[problem.Object][]problem.Problem{} // It lacks the violations, so that one cannot suppress another.
+	for _, p := range problems {
+		if !p.Warning {
+			errorsByObject[p.Object] = append(errorsByObject[p.Object], p)
+		}
+	}
 	for _, p := range violations {
 		key := snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}
 		_, isServed := slices.BinarySearchFunc(built.ServedObjects[p.Object.Kind], key, snapshot.Key.Compare)
 		// An error counts as the same if it is about this field, or about a field that contains it or lies within it.
-		reported := slices.ContainsFunc(existing, func(other problem.Problem) bool {
-			fieldsOverlap := strings.HasPrefix(p.Field, other.Field) || strings.HasPrefix(other.Field, p.Field)
-			return !other.Warning && other.Object == p.Object && fieldsOverlap
+		reported := slices.ContainsFunc(errorsByObject[p.Object], func(other problem.Problem) bool {
+			return strings.HasPrefix(p.Field, other.Field) || strings.HasPrefix(other.Field, p.Field)
 		})
 		if isServed && !reported {
 			problems = append(problems, p)
