@@ -164,18 +164,24 @@ func conversions() []fileJob {
 	keepalived := inOneFile("keepalived", "vrrp_instance a {\ninterface eth0\nvirtual_router_id 1\nvirtual_ipaddress {\n192.0.2.10\n}\n}\n",
 		"virtual_server 192.0.2.10 <port> {\nreal_server <ip> 80 {\n}\n}\n")
 	keepalived.routesPerUnit = 2 // The command refuses files above 1 MiB.
-	inPlace := convert("kong", deployment("kong:3.8", ""), ownIngress("kong", ""))
-	inPlace.name, inPlace.line = "in_place", "migrate kong site --in-place --out out --force"+findings
+	inPlace := func(name string, perRoute ...string) fileJob {
+		job := convert("kong", deployment("kong:3.8", ""), perRoute...)
+		job.name, job.line = name, "migrate kong site --in-place --out out --force"+findings
+		return job
+	}
+	withPlugin := ownIngress("kong", "konghq.com/plugins: app<n>") +
+		object("configuration.konghq.com/v1", "KongPlugin", ownName, "plugin: ip-restriction\nconfig: {allow: [<ip>/32]}")
 	return []fileJob{
-		inPlace,
+		inPlace("in_place", ownIngress("kong", "")),
+		inPlace("in_place_one_host", ingress(ownName, "kong", "app0.test", "/p<n>", "app<n>")),
+		inPlace("in_place_policies", withPlugin),
 		convert("ingress-nginx", deployment("ingress-nginx/controller:v1.12.0", "/nginx-ingress-controller")+
 			ingressClass("nginx", "k8s.io/ingress-nginx"), allowList),
 		convert("traefik", deployment("traefik:v3.3", "'--entrypoints.web.address=:80', --providers.kubernetescrd"),
 			object("traefik.io/v1alpha1", "Middleware", ownName, "spec: {ipAllowList: {sourceRange: [<ip>/32]}}"),
 			object("traefik.io/v1alpha1", "IngressRoute", ownName, "spec: {entryPoints: [web], routes: [{kind: Rule, "+
 				"match: 'Host(`"+ownHost+"`)', middlewares: [{name: app<n>}], services: [{name: app<n>, port: 80}]}]}")),
-		convert("kong", deployment("kong:3.8", ""), ownIngress("kong", "konghq.com/plugins: app<n>"),
-			object("configuration.konghq.com/v1", "KongPlugin", ownName, "plugin: ip-restriction\nconfig: {allow: [<ip>/32]}")),
+		convert("kong", deployment("kong:3.8", ""), withPlugin),
 		convert("envoy-gateway", gateway("gateway.envoyproxy.io/gatewayclass-controller"), httpRoute(ownName, ownHost, "/", "app<n>"),
 			object("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy", ownName,
 				"spec: {targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: app<n>}], "+

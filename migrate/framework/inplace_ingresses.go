@@ -38,7 +38,9 @@ type classPlan struct {
 	inputHasIngressNginx bool
 	pathsByHost          map[string][]ingressPath // of the ingresses
 	routesByHost         overlap.Index            // positions in gateway.routes
-	samplesByHost        map[string][]sample      // filled on demand
+	// These two are filled on demand.
+	samplesByHost map[string]hostSamples
+	secretsByHost map[string]map[snapshot.Key]bool
 }
 
 func (c *Conversion) adoptClasses() {
@@ -310,7 +312,7 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 		}
 		hasOwnCertificate := l.Secret.Name != "" && l.Secret != p.gateway.DefaultCertificate
 		// For an Ingress, headgate uses the listener's Secret only if some Ingress of the host lists that Secret in spec.tls.
-		lacksCertificate := func(host string) bool { return !slices.Contains(p.secretsFor(host), l.Secret) }
+		lacksCertificate := func(host string) bool { return !p.secretsFor(host)[l.Secret] }
 		switch {
 		case l.Gateway != p.gateway.label:
 			return "it needs a different address than the rest of its class, for client certificates or for a separate load balancer"
@@ -324,7 +326,13 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 }
 
 // A TLS entry without a secretName is included, as a key with an empty Name.
-func (p *classPlan) secretsFor(host string) (secrets []snapshot.Key) {
+func (p *classPlan) secretsFor(host string) map[snapshot.Key]bool {
+	secrets, known := p.secretsByHost[host]
+	if known {
+		return secrets
+	}
+	secrets = map[snapshot.Key]bool{}
+	p.secretsByHost[host] = secrets
 	var o *Object
 	for _, path := range p.pathsByHost[host] {
 		if path.ingress == o {
@@ -334,7 +342,7 @@ func (p *classPlan) secretsFor(host string) (secrets []snapshot.Key) {
 		for _, tls := range o.Get("spec.tls").Items() {
 			entryCoversHost := ShareHost(tls.Key("hosts").Texts(), []string{host})
 			if entryCoversHost {
-				secrets = append(secrets, snapshot.Key{Namespace: o.Namespace, Name: tls.Key("secretName").peekText()})
+				secrets[snapshot.Key{Namespace: o.Namespace, Name: tls.Key("secretName").peekText()}] = true
 			}
 		}
 	}

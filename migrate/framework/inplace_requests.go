@@ -9,6 +9,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/gateway/snapshot"
 	"headgate/migrate/overlap"
 )
 
@@ -75,20 +76,13 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 		if mode == redirectWithTLS {
 			redirects = len(p.secretsFor(ownPath.host)) > 0
 		}
-		for _, request := range p.samplesOf(ownPath.host) {
-			inHeadgate, oldHTTPRule, oldHTTPSRule := request.inHeadgate, request.oldHTTPRule, request.oldHTTPSRule
-			// The old gateway may have sent the request to another object, such as a catch-all route. A route that merely redirects a whole
-			// port to HTTPS does not count.
-			oldRoute := cmp.Or(oldHTTPSRule.route, oldHTTPRule.route)
-			wentToOtherObject := oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != ingress
-			if inHeadgate.ingress == nil && wentToOtherObject {
-				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", oldRoute.Source)] = true
+		samples := p.samplesOf(ownPath.host)
+		for other := range samples.losesRequests {
+			if other != ingress {
+				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", other)] = true
 			}
-			reachesIngressInHeadgate := inHeadgate.ingress == ingress
-			reachedIngressBefore := oldHTTPRule.comesFrom(ingress) || oldHTTPSRule.comesFrom(ingress)
-			if !reachesIngressInHeadgate && !reachedIngressBefore {
-				continue
-			}
+		}
+		for _, request := range samples.byObject[ingress] {
 			request.redirected = redirects
 			p.compareSchemes(&result, request)
 			if result.conflict != "" {
@@ -100,7 +94,8 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 }
 
 func (p *classPlan) indexHosts() {
-	p.pathsByHost, p.samplesByHost = map[string][]ingressPath{}, map[string][]sample{}
+	p.pathsByHost, p.samplesByHost = map[string][]ingressPath{}, map[string]hostSamples{}
+	p.secretsByHost = map[string]map[snapshot.Key]bool{}
 	for _, ingress := range p.ingresses {
 		for _, path := range pathsOf(ingress) {
 			p.pathsByHost[path.host] = append(p.pathsByHost[path.host], path)
@@ -124,8 +119,16 @@ type sample struct {
 	redirected                bool        // whether headgate redirects the HTTP request to HTTPS
 }
 
-// samplesOf leaves sample.redirected false, because that depends on the redirect mode.
-func (p *classPlan) samplesOf(host string) []sample {
+// hostSamples holds the samples of one host. Their field redirected is false, because that depends on the redirect mode.
+type hostSamples struct {
+	// byObject has the samples that reach an object, today or in headgate.
+	byObject map[*Object][]sample
+	// losesRequests has the objects, such as a catch-all route, that get a sample today for which headgate would return 404. A route that
+	// merely redirects a whole port to HTTPS does not count.
+	losesRequests map[*Object]bool
+}
+
+func (p *classPlan) samplesOf(host string) hostSamples {
 	if samples, known := p.samplesByHost[host]; known {
 		return samples
 	}
@@ -135,14 +138,68 @@ func (p *classPlan) samplesOf(host string) []sample {
 			routes = append(routes, p.gateway.routes[at])
 		}
 	}
+	pathsNear := indexByPath(p.pathsByHost[host], func(path ingressPath) []string { return []string{path.path} })
+	routesNear := indexByPath(routes, pathPrefixesOf)
+	samples := hostSamples{byObject: map[*Object][]sample{}, losesRequests: map[*Object]bool{}}
 	for _, path := range samplePaths(p.pathsByHost[host], routes) {
-		p.samplesByHost[host] = append(p.samplesByHost[host], sample{
-			host: host, path: path, inHeadgate: matchInHeadgate(p.pathsByHost[host], path),
-			oldHTTPRule:  oldGatewayRule(routes, gatewayv1.HTTPProtocolType, host, path),
-			oldHTTPSRule: oldGatewayRule(routes, gatewayv1.HTTPSProtocolType, host, path),
+		candidates := routesNear(path)
+		p.addSample(samples, sample{
+			host: host, path: path, inHeadgate: matchInHeadgate(pathsNear(path), path),
+			oldHTTPRule:  oldGatewayRule(candidates, gatewayv1.HTTPProtocolType, host, path),
+			oldHTTPSRule: oldGatewayRule(candidates, gatewayv1.HTTPSProtocolType, host, path),
 		})
 	}
-	return p.samplesByHost[host]
+	p.samplesByHost[host] = samples
+	return samples
+}
+
+func (p *classPlan) addSample(samples hostSamples, s sample) {
+	oldRoute := cmp.Or(s.oldHTTPSRule.route, s.oldHTTPRule.route)
+	if s.inHeadgate.ingress == nil && oldRoute != nil && !p.isPortRedirect(oldRoute) {
+		samples.losesRequests[oldRoute.Source] = true
+	}
+	for _, o := range appendUnique(nil, s.inHeadgate.ingress, s.oldHTTPRule.source(), s.oldHTTPSRule.source()) {
+		if o != nil {
+			samples.byObject[o] = append(samples.byObject[o], s)
+		}
+	}
+}
+
+// indexByPath returns a function that lists, in their order, the items that may match a path. An item matches only paths that begin with
+// one of its prefixes, apart from a slash at the prefix's end.
+func indexByPath[T any](items []T, prefixesOf func(T) []string) func(path string) []T {
+	var index overlap.Index
+	for i, item := range items {
+		for _, prefix := range prefixesOf(item) {
+			index.Add(overlap.Area{PathPrefix: strings.TrimSuffix(prefix, "/")}, i)
+		}
+	}
+	return func(path string) (candidates []T) {
+		for _, at := range index.Find(overlap.Area{PathPrefix: path}) {
+			candidates = append(candidates, items[at])
+		}
+		return candidates
+	}
+}
+
+func pathPrefixesOf(r *Route) (prefixes []string) {
+	for _, rule := range r.Rules {
+		if len(rule.Matches) == 0 {
+			return []string{""}
+		}
+		for _, m := range rule.Matches {
+			kind, prefix := PathOf(m)
+			if kind == gatewayv1.PathMatchRegularExpression {
+				pattern, err := regexp.Compile(prefix)
+				if err != nil { // rankMatch assumes that it matches.
+					return []string{""}
+				}
+				prefix, _ = pattern.LiteralPrefix()
+			}
+			prefixes = append(prefixes, prefix)
+		}
+	}
+	return prefixes
 }
 
 func (p *classPlan) compareSchemes(result *comparison, s sample) {
@@ -320,8 +377,12 @@ func rankMatch(m gatewayv1.HTTPRouteMatch, path string) (rank int, matched bool)
 	return 0, hasPathPrefix(path, value)
 }
 
-func (match matchedRule) comesFrom(source *Object) bool {
-	return match.route != nil && match.route.Source == source
+// source returns nil for 404.
+func (match matchedRule) source() *Object {
+	if match.route == nil {
+		return nil
+	}
+	return match.route.Source
 }
 
 func (match matchedRule) leadsTo(path ingressPath) bool {

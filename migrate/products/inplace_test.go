@@ -56,12 +56,12 @@ func TestInPlace(t *testing.T) {
 
 // Allocations stand in for time, because they do not depend on the machine.
 func TestTheCostOfServingIngressesInPlaceGrowsLinearly(t *testing.T) {
-	allocatedFor := func(size int) uint64 {
+	allocatedFor := func(size, hosts int) uint64 {
 		var input strings.Builder
 		for i := range size {
 			fmt.Fprintf(&input, "---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: app%d}, spec: {ingressClassName: kong, "+
-				"rules: [{host: app%[1]d.test, http: {paths: [{path: /, pathType: Prefix, "+
-				"backend: {service: {name: a, port: {number: 80}}}}]}}]}}\n", i)
+				"rules: [{host: app%d.test, http: {paths: [{path: /p%[1]d, pathType: Prefix, "+
+				"backend: {service: {name: a, port: {number: 80}}}}]}}]}}\n", i, i%hosts)
 		}
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -72,8 +72,10 @@ func TestTheCostOfServingIngressesInPlaceGrowsLinearly(t *testing.T) {
 		}
 		return after.TotalAlloc - before.TotalAlloc
 	}
-	if small, large := allocatedFor(50), allocatedFor(200); large > 5*small {
-		t.Errorf("50 Ingresses take %d KiB, and 200 take %d KiB", small>>10, large>>10)
+	for _, hosts := range []int{1, 200} {
+		if small, large := allocatedFor(50, hosts), allocatedFor(200, hosts); large > 5*small {
+			t.Errorf("on up to %d hosts, 50 Ingresses take %d KiB, and 200 take %d KiB", hosts, small>>10, large>>10)
+		}
 	}
 }
 
