@@ -7,7 +7,7 @@ import (
 )
 
 // computeOnlyPackages matches the packages whose unit tests only compute, and so gain nothing from the race detector.
-var computeOnlyPackages = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(cli|reference|text.*)|ops/diff|config.*|` +
+var computeOnlyPackages = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(cli|reference|text.*)|ops/(diff|gateways)|config.*|` +
 	`internal/(shell|sorted|spelling|textfile|units)|` +
 	`vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation|report)|lua|web)$`)
 
