@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-04T20:47:06Z"
+date: "2027-01-05T18:38:14Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.7.0
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: headgate
   project: headgate
   url: https://headgate.example.invalid/
-  version: b2d15cef9
+  version: d06b286ae
 kind: ConformanceReport
 mode: default
 profiles:
