@@ -155,7 +155,8 @@ func (v *Validator) Review(ctx context.Context, state State, change Change, now 
 func (v *Validator) visibleTo(policy snapshot.Key, routes []closure.Route) (visible []closure.Route, hidden int) {
 	namesPolicy := func(d edgepolicy.Default) bool { return d.Policy == policy }
 	options := &v.config.Options
-	isDefault := slices.ContainsFunc(options.Policies, namesPolicy)
+	isDefault := slices.ContainsFunc(options.Policies, namesPolicy) ||
+		slices.ContainsFunc(options.MigrationMappings.Entries.All(), namesPolicy)
 	for _, defaults := range options.ClassPolicies {
 		isDefault = isDefault || slices.ContainsFunc(defaults, namesPolicy)
 	}

@@ -15,6 +15,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/edgepolicy"
+	"headgate/gateway/foreign"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -176,9 +177,16 @@ func TestAnEditedPolicyListsTheRoutesThatItCloses(t *testing.T) {
 	expectClosed("spec: {shareWith: [shop], proxy: {maxBodySize: 2MiB}}", "[] 0")
 	expectClosed(deny, "[] 1")
 
-	f.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "platform", Name: "base"}}}
+	const visible = "[tcp port 5432 of TCPRoute shop/db: it refuses all connections] 0"
+	entry := edgepolicy.Default{Policy: snapshot.Key{Namespace: "platform", Name: "base"}}
+	f.Options.Policies = []edgepolicy.Default{entry}
 	f.validator = admission.New(admission.Config{Options: f.Options, Proxy: f.proxy})
-	expectClosed(deny, "[tcp port 5432 of TCPRoute shop/db: it refuses all connections] 0")
+	expectClosed(deny, visible)
+
+	entry.Targets = []claim.Target{claim.ParseTarget("TCPRoute/shop/db")}
+	f.Options.Policies, f.Options.MigrationMappings.Entries = nil, foreign.NewEntries([]edgepolicy.Default{entry})
+	f.validator = admission.New(admission.Config{Options: f.Options, Proxy: f.proxy})
+	expectClosed(deny, visible)
 }
 
 func TestNewIngresses(t *testing.T) {

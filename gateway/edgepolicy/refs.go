@@ -103,21 +103,11 @@ func (d Default) Ref() claim.PolicyRef {
 	return claim.PolicyRef{Key: d.Policy, Replaces: claim.FingerprintsOf(d.Replaces)}
 }
 
-func (d Default) AppliesIn(namespace string) bool {
-	if d.AppliesWhereReferenced || len(d.Targets) > 0 {
-		return false
-	}
-	return len(d.Namespaces) == 0 || matchesAny(d.Namespaces, namespace)
-}
+// SelectsNamespaces is false for an entry that applies only to its targets, or only where it is referenced.
+func (d Default) SelectsNamespaces() bool { return !d.AppliesWhereReferenced && len(d.Targets) == 0 }
 
-// RefsForTarget returns a reference for each entry that has at least one target for which matches returns true.
-func RefsForTarget(entries []Default, matches func(claim.Target) bool) (refs []claim.PolicyRef) {
-	for _, d := range entries {
-		if slices.ContainsFunc(d.Targets, matches) {
-			refs = append(refs, d.Ref())
-		}
-	}
-	return refs
+func (d Default) AppliesIn(namespace string) bool {
+	return d.SelectsNamespaces() && (len(d.Namespaces) == 0 || matchesAny(d.Namespaces, namespace))
 }
 
 // RefsForNamespace lists the policies that the configuration gives to the routes of a namespace.

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/edgepolicy"
 	"headgate/gateway/problem"
 )
 
@@ -25,7 +24,7 @@ import (
 //   - By reference: the entry lists neither, as in the example. Its policy applies to each object that uses a replaced item.
 type Mappings struct {
 	// Entries holds the entries that have targets or replace something.
-	Entries []edgepolicy.Default `json:"Entries,omitempty"`
+	Entries Entries `json:"Entries,omitzero"`
 	// ServesForeignObjects is set if headgate serves objects that were written for another controller. Their authors are not expected to edit
 	// them, so error messages then suggest a mapping instead of an edit.
 	ServesForeignObjects bool `json:"Adopting,omitempty"`
@@ -94,20 +93,9 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 }
 
 func (m Mapper) replacementsOf(item claim.Replaced, f *Finding, aliases TargetAliases) (refs []claim.PolicyRef, mapped bool) {
-	// An object matches by name. An annotation must also have the hash that the administrator has confirmed for its value, unless the entry
-	// has the special fingerprint Unchecked.
-	matches := func(r claim.Replaced) bool {
-		if item.Annotation == "" {
-			return r.Object == item.Object
-		}
-		valueConfirmed := r.Fingerprint == item.Fingerprint || r.Fingerprint == Unchecked
-		return r.Annotation == item.Annotation && valueConfirmed
-	}
-	for _, entry := range m.Entries {
-		if !slices.ContainsFunc(entry.Replaces, matches) {
-			continue
-		}
-		if entryCoversFinding(entry, f, aliases) {
+	for _, position := range m.Entries.positionsReplacing(item) {
+		entry := m.Entries.list[position]
+		if m.entryCoversFinding(position, f, aliases) {
 			return nil, true // The entry selects the object by target or namespace, so its policy is attached anyway.
 		}
 		if entry.AppliesWhereReferenced && !f.needsExplicitTarget() {
@@ -124,31 +112,21 @@ func (m Mapper) replacementsOf(item claim.Replaced, f *Finding, aliases TargetAl
 // foreign policy after the migration would silently leave the route without any policy.
 func (f *Finding) needsExplicitTarget() bool { return f.Policy != "" || f.Target.Kind == "Service" }
 
-func entryCoversFinding(entry edgepolicy.Default, f *Finding, aliases TargetAliases) bool {
+func (m Mapper) entryCoversFinding(position int, f *Finding, aliases TargetAliases) bool {
 	// An entry for a whole namespace applies only to its Ingresses and routes, not to Gateways or Services.
-	if entry.AppliesIn(f.Target.Namespace) {
+	if m.Entries.list[position].AppliesIn(f.Target.Namespace) {
 		return f.Target.Kind == "Ingress" || strings.HasSuffix(f.Target.Kind, "Route")
 	}
-	return slices.ContainsFunc(entry.Targets, func(t claim.Target) bool {
-		if t.Object == aliases.Class {
-			return true
-		}
-		coversSection := t.Section == "" || t.Section == f.Section || slices.Contains(aliases.Sections, t.Section)
-		return t.Object == f.Target && coversSection
-	})
+	isOfEntry := func(t entryTarget) bool { return t.position == position }
+	coversSection := func(t entryTarget) bool {
+		return isOfEntry(t) && (t.section == "" || t.section == f.Section || slices.Contains(aliases.Sections, t.section))
+	}
+	return slices.ContainsFunc(m.Entries.targets[aliases.Class], isOfEntry) || slices.ContainsFunc(m.Entries.targets[f.Target], coversSection)
 }
 
 // A mapped object may have been deleted since.
 func (m Mapper) existsOrIsMapped(object claim.Key) bool {
-	if m.Objects.byKey[object] != nil {
-		return true
-	}
-	for _, entry := range m.Entries {
-		if slices.ContainsFunc(entry.Replaces, func(r claim.Replaced) bool { return r.Object == object }) {
-			return true
-		}
-	}
-	return false
+	return m.Objects.byKey[object] != nil || m.Entries.replacing[claim.Replaced{Object: object}] != nil
 }
 
 func (m Mapper) advice(f *Finding, unmapped []claim.Replaced) string {

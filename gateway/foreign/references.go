@@ -93,14 +93,7 @@ func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []cla
 	existing := m.Objects.byTraefikName[kindAndTraefikName{kind, name}]
 	objects := appendUnique(nil, existing...)
 	// Add the objects that headgate.yaml lists as replaced by an EdgePolicy, because they may have been deleted since.
-	for _, entry := range m.Entries {
-		for _, r := range entry.Replaces {
-			isKubernetesObject := r.Object.Namespace != ""
-			if r.Object.Kind == kind && isKubernetesObject && traefikName(r.Object.Key) == name {
-				objects = appendUnique(objects, r.Object)
-			}
-		}
-	}
+	objects = appendUnique(objects, m.Entries.byTraefikName[kindAndTraefikName{kind, name}]...)
 	if len(objects) > 0 {
 		return objects
 	}

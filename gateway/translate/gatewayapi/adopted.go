@@ -8,7 +8,6 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/edgepolicy"
 	"headgate/gateway/foreign"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -82,20 +81,14 @@ func (r *route) onlyShadowed() bool {
 // A policy can also target one "section", which is a rule or a listener. sections has the names of the object's sections. If a policy
 // targets any other name, it applies to the whole object. So renaming the rule "admin" does not remove that rule's protection.
 func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim.PolicyRef {
-	entries := l.index.foreign.mappings.Entries
-	return edgepolicy.RefsForTarget(entries, func(t claim.Target) bool {
-		if t.Object != object {
-			return false
-		}
-		targetsWholeObject := t.Section == ""
-		targetsUnknownSection := !slices.Contains(sections, t.Section)
-		return targetsWholeObject || targetsUnknownSection
+	return l.index.foreign.mappings.Entries.RefsForSections(object, func(section string) bool {
+		return section == "" || !slices.Contains(sections, section)
 	})
 }
 
 func (l *lookup) configuredSectionPolicies(object claim.Key, names ...string) []claim.PolicyRef {
-	return edgepolicy.RefsForTarget(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
-		return t.Object == object && t.Section != "" && slices.Contains(names, t.Section)
+	return l.index.foreign.mappings.Entries.RefsForSections(object, func(section string) bool {
+		return section != "" && slices.Contains(names, section)
 	})
 }
 

@@ -181,7 +181,7 @@ func (r *route) buildClaim(ruleSource *route) (c *claim.Claim, paths []claim.Pat
 	if r.isStreamRoute() {
 		c.Policies = withDraftPolicies(r.key(), ruleSource.object)
 	}
-	hasConfiguredPolicies := len(r.lookup.index.foreign.mappings.Entries) > 0
+	hasConfiguredPolicies := len(r.lookup.index.foreign.mappings.Entries.All()) > 0
 	if hasConfiguredPolicies {
 		_, replacements := r.foreignOnRules(ruleSource)
 		targetingRoute := r.lookup.configuredPolicies(r.key(), ruleSource.ruleNamesAndIndexes())

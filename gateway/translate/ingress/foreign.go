@@ -4,7 +4,6 @@ import (
 	"cmp"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/edgepolicy"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 )
@@ -21,7 +20,7 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 		in.AssumesStringPrefixes = followsOldGateway && allAnnotations[foreign.RouterMiddlewares] != ""
 	}
 	findings, replacements := mapper.Replace(findings, foreign.TargetAliases{})
-	in.Policies = edgepolicy.RefsForTarget(mapper.Entries, func(t claim.Target) bool { return t.Object == in.Key() })
+	in.Policies = mapper.Entries.RefsForObject(in.Key())
 	in.Policies = append(in.Policies, replacements...)
 	// The administrator or the author of the Ingress may accept that the remaining annotations are not enforced.
 	in.IgnoresForeignPolicies = in.reader.IgnoreForeign || snapshot.IgnoresForeign(allAnnotations)

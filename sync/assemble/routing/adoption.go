@@ -2,6 +2,7 @@ package routing
 
 import (
 	"net/netip"
+	"slices"
 
 	"headgate/config"
 	"headgate/gateway/claim"
@@ -76,14 +77,13 @@ func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default)
 }
 
 func foreignMappings(c config.Config) foreign.Mappings {
-	m := foreign.Mappings{
-		ServesForeignObjects: c.Adopting(),
-		FollowOldGateway:     c.FollowOldGateway,
-	}
-	for _, entry := range topLevelPolicies(c) {
-		if len(entry.Targets) > 0 || len(entry.Replaces) > 0 {
-			m.Entries = append(m.Entries, entry)
-		}
-	}
-	return m
+	entries := slices.DeleteFunc(topLevelPolicies(c), func(entry edgepolicy.Default) bool {
+		return len(entry.Targets) == 0 && len(entry.Replaces) == 0
+	})
+	return foreign.Mappings{Entries: foreign.NewEntries(entries), ServesForeignObjects: c.Adopting(), FollowOldGateway: c.FollowOldGateway}
+}
+
+// namespacePolicies leaves out the entries that select no namespace, because each route is compared with the whole list.
+func namespacePolicies(c config.Config) []edgepolicy.Default {
+	return slices.DeleteFunc(topLevelPolicies(c), func(entry edgepolicy.Default) bool { return !entry.SelectsNamespaces() })
 }

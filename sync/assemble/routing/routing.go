@@ -58,7 +58,7 @@ func BuildOptions(c config.Config) compose.Options {
 		RedirectStatus:         c.HTTP.RedirectCode,
 		RequireReferenceGrants: c.Upstreams.RequireReferenceGrants,
 		SharedConfigMaps:       parseObjectKeys(c.SharedConfigMaps...),
-		Policies:               topLevelPolicies(c),
+		Policies:               namespacePolicies(c),
 		MigrationMappings:      foreignMappings(c),
 		ExclusiveAddresses:     exclusiveAddresses(c),
 		ClassPolicies:          classPolicies(c),

@@ -6,7 +6,6 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/compose/internal/collection"
 	"headgate/gateway/compose/internal/versions"
-	"headgate/gateway/edgepolicy"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 )
@@ -53,7 +52,7 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 }
 
 func (st *Stage) followEdits(s *snapshot.Snapshot) {
-	edits := foreign.DetectEdits(s, st.Inputs.Foreign, st.Options.MigrationMappings.Entries)
+	edits := foreign.DetectEdits(s, st.Inputs.Foreign, st.Options.MigrationMappings.Entries.All())
 	if !edits.HasSameEffect(st.oldGatewayEdits) {
 		st.reevaluateAllObjects()
 	}
@@ -94,7 +93,7 @@ func (st *Stage) isConfirmedWaiver(ref claim.PolicyRef) bool {
 }
 
 func (st *Stage) policiesOfBackends(version *versions.Version) (byService map[snapshot.Key][]claim.PolicyRef) {
-	if len(st.Options.MigrationMappings.Entries) == 0 {
+	if len(st.Options.MigrationMappings.Entries.All()) == 0 {
 		return nil
 	}
 	services := backendServices(version.Claim)
@@ -106,9 +105,7 @@ func (st *Stage) policiesOfBackends(version *versions.Version) (byService map[sn
 		}
 	}
 	for _, service := range services {
-		key := claim.Key{Kind: "Service", Key: service}
-		targetsService := func(t claim.Target) bool { return t.Object == key }
-		if refs := edgepolicy.RefsForTarget(st.Options.MigrationMappings.Entries, targetsService); refs != nil {
+		if refs := st.Options.MigrationMappings.Entries.RefsForObject(claim.Key{Kind: "Service", Key: service}); refs != nil {
 			collection.InitAndPut(&byService, service, refs)
 		}
 	}

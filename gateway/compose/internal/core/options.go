@@ -47,7 +47,7 @@ type Options struct {
 	SharedConfigMaps []snapshot.Key `json:"SharedConfigMaps"`
 	// RequireReferenceGrants demands a ReferenceGrant if an ExternalName or a URL points to a Service in another namespace.
 	RequireReferenceGrants bool `json:"RequireReferenceGrants,omitzero"`
-	// Policies are the EdgePolicies that headgate.yaml attaches.
+	// Policies are the EdgePolicies that headgate.yaml attaches to whole namespaces. MigrationMappings has its other entries.
 	Policies []edgepolicy.Default `json:"Policies,omitempty"`
 	// ClassPolicies lists additional policies for the Ingresses of a class. The key is the name of a class from the setting ingressClasses.
 	ClassPolicies map[string][]edgepolicy.Default `json:"ClassPolicies,omitempty"`

@@ -6,7 +6,6 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose/internal/upstream"
-	"headgate/gateway/edgepolicy"
 	"headgate/gateway/filter/errorpages"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -58,8 +57,7 @@ func (b *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Sett
 }
 
 func (b *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
-	service := claim.Key{Kind: "Service", Key: key}
-	return edgepolicy.RefsForTarget(b.Options.MigrationMappings.Entries, func(t claim.Target) bool { return t.Object == service })
+	return b.Options.MigrationMappings.Entries.RefsForObject(claim.Key{Kind: "Service", Key: key})
 }
 
 // bypassesPolicy returns true, and records a warning, if the configuration protects a Service with a policy that the path lacks. The
