@@ -1,7 +1,6 @@
 package ingresses
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 
@@ -24,8 +23,9 @@ func (t *translation) convert(claims []*claim.Claim) {
 		Convert: func(c *framework.Conversion) {
 			t.conversion = c
 			hosts := t.collectHosts(claims)
+			wildcards := wildcardsWithTLS(hosts)
 			for _, h := range hosts {
-				t.addRoutes(h, t.httpsListener(h, hosts))
+				t.addRoutes(h, t.httpsListener(h, wildcards))
 			}
 		},
 	}}
@@ -87,21 +87,38 @@ func (t *translation) listFindings(result *framework.Result) {
 	}
 }
 
+// tlsWildcards is a set of suffixes, such as ".example.com" for *.example.com. The host that matches any name has the suffix "".
+type tlsWildcards map[string]bool
+
+func wildcardsWithTLS(hosts []*host) tlsWildcards {
+	wildcards := tlsWildcards{}
+	for _, h := range hosts {
+		suffix, isWildcard := strings.CutPrefix(string(h.name), "*")
+		if (isWildcard || h.name == model.AnyHost) && h.tlsIngress != nil && h.passthrough == nil {
+			wildcards[suffix] = true
+		}
+	}
+	return wildcards
+}
+
+func (w tlsWildcards) cover(name model.HostName) bool {
+	for start := range len(name) + 1 {
+		if w[string(name[start:])] {
+			return true
+		}
+	}
+	return false
+}
+
 // httpsListener returns the HTTPS listener for a host, or nil if it needs none.
 //
 // A host without TLS also gets one if a wildcard host with TLS covers it. For example, HTTPS requests for shop.example.com would otherwise
 // be served by the rules for *.example.com.
-func (t *translation) httpsListener(h *host, allHosts []*host) *framework.Listener {
-	covers := func(other *host) bool {
-		suffix, isWildcard := strings.CutPrefix(string(other.name), "*")
-		wildcardMatches := isWildcard && strings.HasSuffix(string(h.name), suffix)
-		matches := other.name == model.AnyHost || wildcardMatches
-		return matches && other.tlsIngress != nil && other.passthrough == nil
-	}
+func (t *translation) httpsListener(h *host, wildcards tlsWildcards) *framework.Listener {
 	switch {
 	case h.passthrough != nil:
 		return nil
-	case h.tlsIngress == nil && slices.ContainsFunc(allHosts, covers):
+	case h.tlsIngress == nil && wildcards.cover(h.name):
 		return new(framework.HTTPS("", "")) // without a Secret, the listener that already covers the host is used
 	case h.tlsIngress == nil:
 		return nil
