@@ -188,7 +188,8 @@ func (s State) replace(list []replacement) (next State, ok bool) {
 	if len(list) == 0 {
 		return s, true
 	}
-	s.chunks = slices.Clone(s.chunks)
+	shared := s.chunks
+	s.chunks = slices.Clone(shared)
 	for _, change := range list {
 		if change.old == nil || change.next == nil || change.old.Key != change.next.Key {
 			return State{}, false
@@ -200,13 +201,18 @@ func (s State) replace(list []replacement) (next State, ok bool) {
 		if !found || s.chunks[chunkIndex].objects[index] != change.old {
 			return State{}, false
 		}
-		// Copy the chunk before changing it, because older States share it.
-		chunkCopy := &chunk{objects: slices.Clone(s.chunks[chunkIndex].objects), buckets: s.chunks[chunkIndex].buckets}
-		chunkCopy.objects[index] = change.next
-		chunkCopy.buckets[index] = bucketOf(change.next.Hash)
-		chunkCopy.markOccupied()
-		s.chunks[chunkIndex] = chunkCopy
+		// Copy a chunk before its first change, because older States share it.
+		if old := shared[chunkIndex]; s.chunks[chunkIndex] == old {
+			s.chunks[chunkIndex] = &chunk{objects: slices.Clone(old.objects), buckets: old.buckets}
+		}
+		s.chunks[chunkIndex].objects[index] = change.next
+		s.chunks[chunkIndex].buckets[index] = bucketOf(change.next.Hash)
 		s.dictBytes += change.next.dictBytes() - change.old.dictBytes()
+	}
+	for i, current := range s.chunks {
+		if current != shared[i] {
+			current.markOccupied()
+		}
 	}
 	return s, true
 }
