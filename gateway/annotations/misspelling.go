@@ -16,6 +16,10 @@ func (r *Reader) closestName(name string) string {
 	maxEdits := min(3, len(name)/3)
 	bestDistance := maxEdits + 1
 	for candidate := range r.annotationsByName {
+		// Compare the lengths first, because that is cheaper than the edit distance.
+		if max(len(name)-len(candidate), len(candidate)-len(name)) > maxEdits {
+			continue
+		}
 		d := spelling.Distance(name, candidate)
 		winsTie := best != "" && d == bestDistance && candidate < best
 		if d < bestDistance || winsTie {
