@@ -27,8 +27,9 @@ import (
 // Adjacent fields may share a NAME. The last one that is set gives the value.
 func DescribeFields(value any) (settings Settings) {
 	v := reflect.Indirect(reflect.ValueOf(value))
-	byRank := func(a, b Field) int { return cmp.Compare(a.rank(), b.rank()) }
-	for _, f := range slices.SortedStableFunc(slices.Values(Fields(v.Type())), byRank) {
+	fields := slices.Clone(Fields(v.Type()))
+	slices.SortStableFunc(fields, func(a, b Field) int { return cmp.Compare(a.rank, b.rank) })
+	for _, f := range fields {
 		name, option, _ := strings.Cut(f.tag.Get("setting"), ",")
 		field := v.FieldByIndex(f.index)
 		if last := len(settings) - 1; last >= 0 && settings[last].Name == name {
@@ -63,8 +64,8 @@ func describeInline(v reflect.Value) Settings {
 	return DescribeFields(v.Interface())
 }
 
-func (f Field) rank() int {
-	if text, found := f.tag.Lookup("rank"); found {
+func rankOf(tag reflect.StructTag) int {
+	if text, found := tag.Lookup("rank"); found {
 		rank, _ := strconv.Atoi(text)
 		return rank
 	}

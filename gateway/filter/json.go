@@ -117,6 +117,7 @@ type Field struct {
 	tag              reflect.StructTag
 	label            string // Name as JSON, with the colon
 	index            []int
+	rank             int  // orders the settings of DescribeFields
 	hasNewParent     bool // is declared in another struct than the previous field
 	omitZero, quoted bool
 	inReference      bool // has the tag stored:"no", so it is also written in a reference to a large entry
@@ -138,7 +139,7 @@ func Fields(t reflect.Type) []Field {
 			fields = append(fields, Field{
 				Name: name, Show: f.Tag.Get("show"), Type: f.Type, index: f.Index, inReference: f.Tag.Get("stored") == "no",
 				tag: f.Tag, label: string(AppendText(nil, name)) + ":", hasNewParent: !slices.Equal(parent, previousParent),
-				omitZero: strings.Contains(options, "omitzero"), quoted: strings.Contains(options, "string"),
+				omitZero: strings.Contains(options, "omitzero"), quoted: strings.Contains(options, "string"), rank: rankOf(f.Tag),
 			})
 			previousParent = parent
 		}
