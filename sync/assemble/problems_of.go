@@ -1,7 +1,8 @@
 package assemble
 
 import (
-	"slices"
+	"cmp"
+	"sort"
 
 	"headgate/api/admin"
 	"headgate/gateway/problem"
@@ -10,9 +11,11 @@ import (
 // ProblemsOf returns up to 20 problems (errors and warnings) of one Kubernetes object. The list must be sorted by problem.Compare.
 func ProblemsOf(sorted []problem.Problem, kind, namespace, name string) []admin.Problem {
 	const maxProblems = 20
-	// searchKey has no field set except the object, so it sorts just before the real problems of that object.
-	searchKey := problem.Problem{Object: problem.Object{Kind: kind, Namespace: namespace, Name: name}}
-	start, _ := slices.BinarySearchFunc(sorted, searchKey, problem.Compare)
+	// Lists call this for each route, so the search compares only the object, and copies no problem.
+	start := sort.Search(len(sorted), func(i int) bool {
+		o := &sorted[i].Object
+		return cmp.Or(cmp.Compare(o.Kind, kind), cmp.Compare(o.Namespace, namespace), cmp.Compare(o.Name, name)) >= 0
+	})
 	end := min(len(sorted), start+maxProblems)
 	var found []admin.Problem
 	for _, p := range sorted[start:end] {
