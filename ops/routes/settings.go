@@ -45,9 +45,9 @@ func (t Table) Find(want Route) (hit Hit, found bool) {
 		sameObject := want.Object == "" || want.Object == routecheck.SourceName(route)
 		sameConditions := t.redactedConditions(route) == want.When || route.Match.When.String() == want.When
 		if sameObject && sameConditions {
-			hit = hitAt(host, i)
-			hit.shadow = newShadowIndex([]*Hit{&hit}).find(i)
-			return hit, true
+			hits := []Hit{hitAt(host, i)}
+			markShadows(hits)
+			return hits[0], true
 		}
 	}
 	return Hit{}, false

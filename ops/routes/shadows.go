@@ -68,7 +68,7 @@ func comparablePath(path model.PathMatch) model.PathMatch {
 	return path
 }
 
-// find returns nil if the route gets some requests, or if only running a regex could tell.
+// find returns nil if the route gets some requests, or if that depends on a regex.
 func (x *shadowIndex) find(position int) *model.Route {
 	if x == nil {
 		return nil

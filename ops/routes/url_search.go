@@ -9,7 +9,7 @@ import (
 )
 
 // urlMatcher returns a test for the routes that may serve a URL or a hostname, or nil if text is neither. It ignores precedence and runs
-// no regex, because only the proxy can tell which of these routes wins.
+// no regex, because only the proxy knows which of these routes wins.
 func urlMatcher(text string) func(*model.Host, *model.Route) bool {
 	text = strings.TrimSpace(text)
 	if !strings.Contains(text, "://") {

@@ -274,7 +274,7 @@ func (f *folder) applyContent(name string, state *file, read fileContent, now ti
 
 var commentedOutKind = lazyregexp.New(`(?m)^[ \t]*#[ \t#-]*kind:`)
 
-// hasCommentedOutObject tells objects that somebody has turned off on purpose from the mere header of a generated file.
+// hasCommentedOutObject distinguishes objects that somebody has turned off on purpose from the mere header of a generated file.
 func hasCommentedOutObject(content []byte) bool {
 	text, _ := textfile.Decode(content) // The caller has parsed the content without an error.
 	return commentedOutKind.Match(text)

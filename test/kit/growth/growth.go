@@ -1,4 +1,4 @@
-// Package growth tells linear work from quadratic work in a unit test.
+// Package growth distinguishes linear from quadratic work in a unit test.
 package growth
 
 import (
