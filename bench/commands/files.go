@@ -27,7 +27,7 @@ func measureFiles(ctx context.Context, s *stage.Stage, opts options, r *results)
 		if !r.wants(name) || ctx.Err() != nil {
 			continue
 		}
-		for _, routes := range sizesUpTo(opts.routes) {
+		for _, routes := range job.sizesUpTo(opts.routes) {
 			size := routes / job.routesPerUnit
 			dir, err := s.Folder(fmt.Sprintf("files%d-%d", i, size))
 			if err != nil {

@@ -24,8 +24,6 @@ type options struct {
 	only                  *regexp.Regexp
 }
 
-func sizesUpTo(routes int) []int { return []int{routes / 100, routes / 10, routes} }
-
 func main() {
 	opts := options{routes: 20_000, only: regexp.MustCompile("")}
 	if stage.Quick() {

@@ -42,6 +42,7 @@ type results struct {
 	progress io.Writer
 	rows     []*row
 	errs     []error
+	swept    []byte // see evictCPUCaches
 }
 
 func (r *results) wants(name string) bool { return r.only.MatchString(name) }
@@ -68,7 +69,7 @@ func (r *results) sample(ctx context.Context, name string, size int, budget floa
 	}
 	spent, err := time.Duration(0), errors.New("skipped, because the smaller sizes are far over the budget")
 	if row.growth() <= hopeless*budget {
-		spent, err = leastOf(operation)
+		spent, err = r.leastOf(operation)
 	}
 	if err != nil {
 		row.Failed = true
@@ -81,7 +82,7 @@ func (r *results) sample(ctx context.Context, name string, size int, budget floa
 
 // leastOf repeats a short operation. The least time counts, because the daemon's garbage collection and its background work add to some
 // runs only, and would decide the growth by chance.
-func leastOf(operation func() (time.Duration, error)) (time.Duration, error) {
+func (r *results) leastOf(operation func() (time.Duration, error)) (time.Duration, error) {
 	const (
 		fewRuns, manyRuns   = 3, 9
 		shortTime, longTime = 200 * time.Millisecond, time.Second // of all runs together
@@ -89,6 +90,7 @@ func leastOf(operation func() (time.Duration, error)) (time.Duration, error) {
 	var times []time.Duration
 	var total time.Duration
 	for len(times) < fewRuns && total < longTime || len(times) < manyRuns && total < shortTime {
+		r.evictCPUCaches()
 		spent, err := operation()
 		if err != nil {
 			return 0, err
@@ -97,6 +99,18 @@ func leastOf(operation func() (time.Duration, error)) (time.Duration, error) {
 		total += spent
 	}
 	return slices.Min(times), nil
+}
+
+// evictCPUCaches gives each run the cold caches of a single command. Otherwise, the previous run leaves a small site in the caches, but not
+// a large one, and a linear scan seems to grow by half as much again.
+func (r *results) evictCPUCaches() {
+	const sweptBytes, lineBytes = 128 << 20, 64 // more than the last-level cache of most CPUs
+	if r.swept == nil {
+		r.swept = make([]byte, sweptBytes)
+	}
+	for i := 0; i < sweptBytes; i += lineBytes {
+		r.swept[i]++
+	}
 }
 
 func (r *results) writeTable(out io.Writer) error {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -14,8 +15,14 @@ type shape struct {
 	shared map[string]string
 	// perRoute is written once for each route, with the placeholders of expand. Texts for the same path are joined.
 	perRoute map[string]string
-	// maxServed is the largest size that a daemon serves in full, or 0 if there is no such limit.
+	// maxServed is the largest size that headgate accepts in full, or 0 if there is no such limit. A larger site would add the work of
+	// reporting each refused route.
 	maxServed int
+}
+
+func (s shape) sizesUpTo(routes int) []int {
+	routes = min(routes, cmp.Or(s.maxServed, routes))
+	return []int{routes / 100, routes / 10, routes}
 }
 
 // inFiles returns a shape that keeps 1,000 routes in a file.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,6 +23,9 @@ const (
 	httpAddress, httpsAddress = "127.0.0.1:8000", "127.0.0.1:8443"
 	loadTimeout               = 10 * time.Minute
 	applyExtra                = "apply extra --filename extra.yaml"
+	// quietGC is how a quiet daemon with 2,000 routes or more collects garbage. The benchmark's repetitions would make it busy, and only a
+	// small site then collects less often, which halves the cost of a large operation there.
+	quietGC = "GOGC=20"
 )
 
 // siteCommands run in this order against a daemon, after siteRequests. <run> differs in each run, so that each run has something to do.
@@ -73,7 +75,7 @@ func measureSites(ctx context.Context, s *stage.Stage, opts options, r *results)
 		if len(wantedRows(r, shape)) == 0 {
 			continue
 		}
-		for _, size := range sizesUpTo(min(opts.routes, cmp.Or(shape.maxServed, opts.routes))) {
+		for _, size := range shape.sizesUpTo(opts.routes) {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -119,6 +121,7 @@ func startSite(ctx context.Context, s *stage.Stage, opts options, name string, s
 	}
 	g, err := edge.Start(ctx, s, edge.Config{
 		Name: name, Binary: opts.headgate, Manifests: manifests, HTTP: httpAddress, HTTPS: httpsAddress, Workers: 1, ReadyTimeout: loadTimeout,
+		Env: []string{quietGC},
 	}, func(status admin.Status) error {
 		if status.Counts.Routes != size {
 			return fmt.Errorf("%d of %d routes", status.Counts.Routes, size)

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -59,6 +60,8 @@ type Config struct {
 	// RequestMetrics is metrics.requests; "" is the default, on.
 	RequestMetrics Switch
 	ExtraYAML      []string
+	// Env has further variables of the daemon, as "NAME=value".
+	Env []string
 	// ReadyTimeout is how long the daemon may take to become ready. 0 means one minute.
 	ReadyTimeout time.Duration
 }
@@ -120,8 +123,11 @@ func (g *Gateway) Run(ctx context.Context) (err error) {
 	// nginx can outlive the daemon, so the stage needs nginx's PIDs to stop it. The stage calls listDetachedPIDs during its cleanup, when ctx
 	// may already be canceled.
 	listDetachedPIDs := func() []int { return g.nginxPIDs(context.WithoutCancel(ctx)) }
-	g.daemon, err = g.stage.StartWithPriority(ctx, daemonPriority, g.config.Name, listDetachedPIDs, g.config.Binary,
-		"run", "--config", g.ConfigPath())
+	argv := []string{g.config.Binary, "run", "--config", g.ConfigPath()}
+	if len(g.config.Env) > 0 {
+		argv = slices.Concat([]string{"env"}, g.config.Env, argv)
+	}
+	g.daemon, err = g.stage.StartWithPriority(ctx, daemonPriority, g.config.Name, listDetachedPIDs, argv...)
 	if err == nil {
 		go g.Scraper.Run(g.daemon.WhileRunning(ctx))
 	}
