@@ -16,11 +16,7 @@ func (r *Reader) closestName(name string) string {
 	maxEdits := min(3, len(name)/3)
 	bestDistance := maxEdits + 1
 	for candidate := range r.annotationsByName {
-		// Compare the lengths first, because that is cheaper than the edit distance.
-		if max(len(name)-len(candidate), len(candidate)-len(name)) > maxEdits {
-			continue
-		}
-		d := spelling.Distance(name, candidate)
+		d := spelling.DistanceUpTo(name, candidate, maxEdits)
 		winsTie := best != "" && d == bestDistance && candidate < best
 		if d < bestDistance || winsTie {
 			best = candidate
@@ -129,9 +125,7 @@ func (r *Reader) resemblesOwnPrefix(prefix string) bool {
 	has := func(word string) bool { return strings.Contains(prefix, word) }
 	isTypoOf := func(ours string) bool {
 		const maxTypos = 2
-		// Compare the lengths first, because that is cheaper than the edit distance.
-		lengthDifference := max(len(prefix)-len(ours), len(ours)-len(prefix))
-		return lengthDifference <= maxTypos && spelling.Distance(prefix, ours) <= maxTypos
+		return spelling.DistanceUpTo(prefix, ours, maxTypos) <= maxTypos
 	}
 	// Recognize mangled forms of ingress-nginx's prefix, such as "nginx.kubernetes.io/".
 	if has("nginx") {

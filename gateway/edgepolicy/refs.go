@@ -76,9 +76,7 @@ func Misspelled(name string) bool {
 	if resemblesName || name == "nginx.ingress.kubernetes.io/policies" {
 		return true
 	}
-	// Compare the lengths first, because that is cheaper than the edit distance.
-	lengthDifference := max(len(name)-len(correct), len(correct)-len(name))
-	return lengthDifference <= maxTypos && spelling.Distance(name, correct) <= maxTypos
+	return spelling.DistanceUpTo(name, correct, maxTypos) <= maxTypos
 }
 
 // Default is an entry of the list "policies" in headgate.yaml. It attaches a policy to objects that do not reference it themselves.

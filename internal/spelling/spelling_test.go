@@ -18,3 +18,16 @@ func TestDistance(t *testing.T) {
 		}
 	}
 }
+
+func TestALimitChangesNoDistanceWithinIt(t *testing.T) {
+	words := []string{"", "a", "ab", "ba", "abc", "cab", "badc", "abcd", "auth-url", "auht-ulr", "auth-tls-secret", "url-auth"}
+	for _, a := range words {
+		for _, b := range words {
+			for limit := range 5 {
+				if got, want := DistanceUpTo(a, b, limit), min(Distance(a, b), limit+1); got != want {
+					t.Errorf("DistanceUpTo(%q, %q, %d) = %d, want %d", a, b, limit, got, want)
+				}
+			}
+		}
+	}
+}
