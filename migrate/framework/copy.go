@@ -2,7 +2,6 @@ package framework
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -270,12 +269,7 @@ func foreignPolicy(o *Object) *snapshot.ForeignPolicy {
 	if !isPolicy {
 		return nil
 	}
-	raw := kind.New()
-	objectJSON := report.CompactJSON(o.Copy())
-	_ = json.Unmarshal([]byte(objectJSON), raw) // This cannot fail, because the type accepts any JSON object.
-	trimmed, _ := kind.Trim(raw)
-	policy, _ := trimmed.(*snapshot.ForeignPolicy)
-	return policy
+	return snapshot.ReadForeignPolicy(kind, []byte(report.CompactJSON(o.Copy())))
 }
 
 func matchesPolicyTarget(target snapshot.PolicyTarget, policyNamespace string, candidate *Object) bool {

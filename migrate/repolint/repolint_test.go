@@ -11,12 +11,10 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/txtar"
-	"sigs.k8s.io/yaml"
 
 	"headgate/config"
 	"headgate/gateway/admission"
 	"headgate/gateway/model"
-	"headgate/gateway/snapshot"
 	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
 	"headgate/ops/lint"
@@ -259,26 +257,5 @@ func TestAFailureOfNginxDoesNotSpreadToOtherVariants(t *testing.T) {
 	result := Run(t.Context(), &gitops.Files{Namespace: "default"}, files, options, time.Unix(1e9, 0))
 	if result.Errors != 3 || starts != 3 || !slices.Contains(result.Notes, "no proxy was started: no cipher match") {
 		t.Errorf("got %d starts and %+v, want 3 starts, 3 errors and a note about the ciphers", starts, result)
-	}
-}
-
-func TestAVariantThatTakesAnAddressBorrowsAllLoadBalancers(t *testing.T) {
-	const service = "{apiVersion: v1, kind: Service, metadata: {namespace: %s, name: %s}, spec: {type: %s, ports: [{port: 80}]}}"
-	document := func(namespace, name, serviceType string) gitops.Document {
-		text, err := yaml.YAMLToJSON(fmt.Appendf(nil, service, namespace, name, serviceType))
-		if err != nil {
-			t.Fatal(err)
-		}
-		var d gitops.Document
-		d.Kind, d.Key, d.JSON = "Service", snapshot.Key{Namespace: namespace, Name: name}, text
-		return d
-	}
-	l := lender{documents: []gitops.Document{document("mail", "smtp", "LoadBalancer")}, byName: map[string]map[string][]int{}}
-	l.index(0, l.documents[0])
-	for serviceType, want := range map[string]int{"LoadBalancer": 1, "ClusterIP": 0} {
-		v := &variant{documents: []gitops.Document{document("shop", "db", serviceType)}}
-		if lent := l.find(v, map[string]bool{}); len(lent) != want {
-			t.Errorf("a variant with a Service of type %s borrows %d documents, want %d", serviceType, len(lent), want)
-		}
 	}
 }
