@@ -94,17 +94,24 @@ type migration struct {
 	configFile      settings.File
 	patchedServices []framework.Map // the input's Services with the planned changes applied
 	report          Report
+	// parentRefs is indexed by the parent. It is nil until a listener is rejected.
+	parentRefs map[snapshot.Key][]parentRef
+	// isReported has the subject and the message of each general finding.
+	isReported map[[2]string]bool
 }
 
 // Run performs a migration. It fails if the input contains none of the products, or if the options are invalid.
 func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	o.GatewayClass = cmp.Or(o.GatewayClass, "headgate")
 	o.Gateway.Namespace = cmp.Or(o.Gateway.Namespace, "headgate-system")
-	m := &migration{Options: o, in: in, configFile: settings.New()}
+	m := &migration{Options: o, in: in, configFile: settings.New(), isReported: map[[2]string]bool{}}
 	if err := m.initConfigFile(); err != nil {
 		return nil, err
 	}
 	m.Result = framework.Convert(in, o.Products, m.converterOptions(o))
+	for _, f := range m.Findings {
+		m.isReported[[2]string{f.Subject, f.Message}] = true
+	}
 	m.reportUnconvertedRoutes()
 	if len(m.Result.Products) == 0 {
 		return nil, m.noProductError()
@@ -159,7 +166,8 @@ func (m *migration) setUnlessOverridden(key, origin string, values ...string) bo
 
 func (m *migration) addGeneralFinding(level report.Level, subject, format string, args ...any) {
 	f := report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)}
-	if !slices.ContainsFunc(m.Findings, func(other report.Finding) bool { return other.Subject == f.Subject && other.Message == f.Message }) {
+	if key := [2]string{f.Subject, f.Message}; !m.isReported[key] {
+		m.isReported[key] = true
 		m.Findings = append(m.Findings, f)
 	}
 }

@@ -20,28 +20,9 @@ import (
 func (m *migration) validateOutput(ctx context.Context) {
 	dependencies := m.dependencyFiles()
 	m.validateAdopted(ctx, dependencies)
-	for _, gateway := range m.Manifests {
-		if gateway.Kind != "Gateway" {
-			continue
-		}
-		files := slices.Clone(dependencies)
-		byFile := map[string]*framework.Manifest{}
-		isAttached := map[*framework.Object]bool{}
-		for _, route := range gateway.Routes {
-			isAttached[route] = true
-		}
-		for i, o := range m.Manifests {
-			isRoute := slices.Contains(framework.RouteKinds(), o.Kind)
-			isOtherGateway := o.Kind == "Gateway" && o != gateway
-			isRouteOfOtherGateway := isRoute && !isAttached[o.From]
-			if isOtherGateway || isRouteOfOtherGateway {
-				continue
-			}
-			name := fmt.Sprint("output-", i)
-			byFile[name] = o
-			content := report.CompactJSON(withoutAddress(o))
-			files = append(files, lint.File{Name: name, Content: []byte(content)})
-		}
+	output := m.newLintedOutput(dependencies)
+	for _, at := range output.gateways {
+		gateway := output.byFile[output.files[at].Name]
 		lintConfig := m.configFile.Config
 		// These two settings refer to the adopted Gateways and to the old gateway's objects. Neither is among the linted files, so remove the
 		// settings.
@@ -52,28 +33,13 @@ func (m *migration) validateOutput(ctx context.Context) {
 			// references but that is not among the files.
 			lintConfig.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}}
 		}
-		result := lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now)
+		result := lint.Run(ctx, output.filesOf(at), lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now)
 		for _, f := range result.Findings {
-			if o := byFile[f.File]; o != nil {
+			if o := output.byFile[f.File]; o != nil {
 				m.addGeneratedFinding(o, f)
 			}
 		}
 	}
-}
-
-// A Gateway must be linted without knowing the real address pools.
-func withoutAddress(o *framework.Manifest) framework.Map {
-	if o.Kind != "Gateway" {
-		return o.Map()
-	}
-	bare := *o
-	bare.Annotations = maps.Clone(o.Annotations)
-	maps.DeleteFunc(bare.Annotations, func(name, _ string) bool { return name == framework.PoolAnnotation || framework.AsksForAddress(name) })
-	manifest := bare.Map()
-	spec, _ := manifest["spec"].(framework.Map)
-	delete(spec, "addresses")
-	delete(spec, "infrastructure")
-	return manifest
 }
 
 func (m *migration) servedObjects() (all []*framework.Object) {
@@ -235,10 +201,11 @@ func (m *migration) addGeneratedFinding(o *framework.Manifest, linted lint.Findi
 		Level: level, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name),
 		Message: problem.Text(linted.Field, linted.Message),
 	}
-	for _, l := range specOf(o).Key("listeners").Items() {
-		isAboutListener := strings.HasPrefix(linted.Field, l.Path())
-		if finding.Level == report.NotServed && isAboutListener {
-			m.reportRejectedListener(o, l, finding)
+	if finding.Level == report.NotServed {
+		for _, l := range specOf(o).Key("listeners").Items() {
+			if isAboutListener := strings.HasPrefix(linted.Field, l.Path()); isAboutListener {
+				m.reportRejectedListener(o, l, finding)
+			}
 		}
 	}
 	routes := m.inputRoutesAffectedBy(o, linted)
@@ -254,25 +221,41 @@ func specOf(o *framework.Manifest) framework.Field {
 	return framework.NewObject("", o.Map(), o.Namespace).Key("spec")
 }
 
-// A route that does not name the listener is only marked as Different, because other listeners may still serve it.
-func (m *migration) reportRejectedListener(parent *framework.Manifest, listener framework.Field, finding report.Finding) {
-	port := listener.Key("port").Int()
+// parentRef is an entry of parentRefs in the output.
+type parentRef struct {
+	source    *framework.Object // the input that the route was made from
+	section   string
+	port      int
+	hostnames []string // of the route
+}
+
+func (m *migration) indexParentRefs() map[snapshot.Key][]parentRef {
+	byParent := map[snapshot.Key][]parentRef{}
 	for _, o := range m.Manifests {
 		spec := specOf(o)
 		for _, ref := range spec.Key("parentRefs").Items() {
-			namespace := cmp.Or(ref.Key("namespace").Text(), o.Namespace)
-			if ref.Key("name").Text() != parent.Name || namespace != parent.Namespace {
-				continue
-			}
-			section := ref.Key("sectionName").Text()
-			refPort := ref.Key("port").Int()
-			portFits := refPort == 0 || refPort == port
-			switch {
-			case section == listener.Key("name").Text():
-				m.Verdicts[o.From].AddFindings(finding)
-			case section == "" && portFits && hostnamesOverlap(spec.Key("hostnames").Texts(), listener.Key("hostname").Text()):
-				m.Verdicts[o.From].AddFindings(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
-			}
+			parent := snapshot.Key{Namespace: cmp.Or(ref.Key("namespace").Text(), o.Namespace), Name: ref.Key("name").Text()}
+			byParent[parent] = append(byParent[parent], parentRef{
+				source: o.From, section: ref.Key("sectionName").Text(), port: ref.Key("port").Int(), hostnames: spec.Key("hostnames").Texts(),
+			})
+		}
+	}
+	return byParent
+}
+
+// A route that does not name the listener is only marked as Different, because other listeners may still serve it.
+func (m *migration) reportRejectedListener(parent *framework.Manifest, listener framework.Field, finding report.Finding) {
+	if m.parentRefs == nil {
+		m.parentRefs = m.indexParentRefs()
+	}
+	name, port, hostname := listener.Key("name").Text(), listener.Key("port").Int(), listener.Key("hostname").Text()
+	for _, ref := range m.parentRefs[snapshot.Key{Namespace: parent.Namespace, Name: parent.Name}] {
+		portFits := ref.port == 0 || ref.port == port
+		switch {
+		case ref.section == name:
+			m.Verdicts[ref.source].AddFindings(finding)
+		case ref.section == "" && portFits && hostnamesOverlap(ref.hostnames, hostname):
+			m.Verdicts[ref.source].AddFindings(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
 		}
 	}
 }

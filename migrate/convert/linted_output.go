@@ -1,0 +1,95 @@
+package convert
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"headgate/migrate/framework"
+	"headgate/migrate/lending"
+	"headgate/migrate/report"
+	"headgate/ops/lint"
+	"headgate/sync/source/manifests"
+)
+
+// lintedOutput divides the output and its dependencies among the Gateways. Its numbers are positions in files, and so give the order in
+// which lint creates the objects.
+type lintedOutput struct {
+	files    []lint.File
+	byFile   map[string]*framework.Manifest
+	gateways []int
+	routes   map[*framework.Object][]int // by the input route that they were made from
+	shared   []int                       // everything but Gateways and routes
+	lender   *lending.Lender             // of the shared files; nil for a single Gateway
+}
+
+func (m *migration) newLintedOutput(dependencies []lint.File) *lintedOutput {
+	out := &lintedOutput{files: slices.Clone(dependencies), byFile: map[string]*framework.Manifest{}, routes: map[*framework.Object][]int{}}
+	for at := range dependencies {
+		out.shared = append(out.shared, at)
+	}
+	for i, o := range m.Manifests {
+		at, name := len(out.files), fmt.Sprint("output-", i)
+		out.byFile[name] = o
+		out.files = append(out.files, lint.File{Name: name, Content: []byte(report.CompactJSON(withoutAddress(o)))})
+		switch {
+		case o.Kind == "Gateway":
+			out.gateways = append(out.gateways, at)
+		case slices.Contains(framework.RouteKinds(), o.Kind):
+			out.routes[o.From] = append(out.routes[o.From], at)
+		default:
+			out.shared = append(out.shared, at)
+		}
+	}
+	if len(out.gateways) > 1 {
+		out.lender = lending.New(out.documentsAt(out.shared), fmt.Appendf(nil, "%+v", m.configFile.Config))
+	}
+	return out
+}
+
+// filesOf returns a Gateway with its routes, and the shared files that they need. The first Gateway gets all shared files, so that each of
+// them is linted at least once.
+func (out *lintedOutput) filesOf(gateway int) (files []lint.File) {
+	positions := []int{gateway}
+	for _, source := range out.byFile[out.files[gateway].Name].Routes {
+		positions = append(positions, out.routes[source]...)
+	}
+	if gateway == out.gateways[0] {
+		positions = append(positions, out.shared...)
+	} else {
+		for _, lent := range out.lender.Find(out.documentsAt(positions)) {
+			positions = append(positions, out.shared[lent])
+		}
+	}
+	slices.Sort(positions)
+	for _, at := range slices.Compact(positions) {
+		files = append(files, out.files[at])
+	}
+	return files
+}
+
+func (out *lintedOutput) documentsAt(positions []int) []manifests.Raw {
+	documents := make([]manifests.Raw, len(positions))
+	for i, at := range positions {
+		// Each file holds one object. One that cannot be read stays an empty document, which every Gateway borrows.
+		if objects, _ := manifests.Split(out.files[at].Name, out.files[at].Content); len(objects) == 1 {
+			documents[i] = objects[0]
+		}
+	}
+	return documents
+}
+
+// A Gateway must be linted without knowing the real address pools.
+func withoutAddress(o *framework.Manifest) framework.Map {
+	if o.Kind != "Gateway" {
+		return o.Map()
+	}
+	bare := *o
+	bare.Annotations = maps.Clone(o.Annotations)
+	maps.DeleteFunc(bare.Annotations, func(name, _ string) bool { return name == framework.PoolAnnotation || framework.AsksForAddress(name) })
+	manifest := bare.Map()
+	spec, _ := manifest["spec"].(framework.Map)
+	delete(spec, "addresses")
+	delete(spec, "infrastructure")
+	return manifest
+}
