@@ -15,6 +15,8 @@ type shape struct {
 	shared map[string]string
 	// perRoute is written once for each route, with the placeholders of expand. Texts for the same path are joined.
 	perRoute map[string]string
+	// perTeam is written once for each team, into one file.
+	perTeam string
 	// maxServed is the largest size that headgate accepts in full, or 0 if there is no such limit. A larger site would add the work of
 	// reporting each refused route.
 	maxServed int
@@ -31,8 +33,9 @@ func inFiles(name, shared string, perRoute ...string) shape {
 		perRoute: map[string]string{"part<part>.yaml": strings.Join(perRoute, "")}}
 }
 
+const routesPerTeam, routesPerFile = 20, 1000
+
 func expand(text string, route int) string {
-	const routesPerTeam, routesPerFile = 20, 1000
 	return strings.NewReplacer(
 		"<n>", fmt.Sprint(route), "<team>", fmt.Sprint("team", route/routesPerTeam), "<part>", fmt.Sprint(route/routesPerFile),
 		"<ip>", fmt.Sprintf("10.2.%d.%d", route/250, route%250+1), "<port>", fmt.Sprint(1024+route),
@@ -45,6 +48,9 @@ func (s shape) write(dir string, routes int) error {
 		parts[path] = []string{text}
 	}
 	for route := range routes {
+		if s.perTeam != "" && route%routesPerTeam == 0 {
+			parts["teams.yaml"] = append(parts["teams.yaml"], expand(s.perTeam, route))
+		}
 		for path, text := range s.perRoute {
 			path = expand(path, route)
 			parts[path] = append(parts[path], expand(text, route))
@@ -178,6 +184,24 @@ func conversions() []fileJob {
 	}
 	withPlugin := ownIngress("kong", "konghq.com/plugins: app<n>") +
 		object("configuration.konghq.com/v1", "KongPlugin", ownName, "plugin: ip-restriction\nconfig: {allow: [<ip>/32]}")
+	renamed := func(name string, job fileJob) fileJob {
+		job.name = name
+		return job
+	}
+	envoyGateway := func(route string) fileJob {
+		return convert("envoy-gateway", gateway("gateway.envoyproxy.io/gatewayclass-controller"), route,
+			object("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy", ownName,
+				"spec: {targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: app<n>}], "+
+					"authorization: {defaultAction: Deny, rules: [{action: Allow, principal: {clientCIDRs: [<ip>/32]}}]}}"))
+	}
+	ownRoute := httpRoute(ownName, ownHost, "/", "app<n>")
+	gatewayPerTeam := envoyGateway(strings.Replace(ownRoute, "name: public, namespace: edge", "name: own", 1))
+	gatewayPerTeam.perTeam = object(gatewayAPI, "Gateway", "name: own, namespace: <team>",
+		"spec: {gatewayClassName: edge, listeners: [{name: http, port: 80, protocol: HTTP}]}")
+	contour := func(moreFields string) fileJob {
+		return convert("contour", deployment("projectcontour/contour:v1.30.0", "serve"), object("projectcontour.io/v1", "HTTPProxy", ownName,
+			"spec: {virtualhost: {fqdn: "+ownHost+moreFields+"}, routes: [{services: [{name: app<n>, port: 80}]}]}"))
+	}
 	return []fileJob{
 		inPlace("in_place", ownIngress("kong", "")),
 		inPlace("in_place_one_host", ingress(ownName, "kong", "app0.test", "/p<n>", "app<n>")),
@@ -189,12 +213,10 @@ func conversions() []fileJob {
 			object("traefik.io/v1alpha1", "IngressRoute", ownName, "spec: {entryPoints: [web], routes: [{kind: Rule, "+
 				"match: 'Host(`"+ownHost+"`)', middlewares: [{name: app<n>}], services: [{name: app<n>, port: 80}]}]}")),
 		convert("kong", deployment("kong:3.8", ""), withPlugin),
-		convert("envoy-gateway", gateway("gateway.envoyproxy.io/gatewayclass-controller"), httpRoute(ownName, ownHost, "/", "app<n>"),
-			object("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy", ownName,
-				"spec: {targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: app<n>}], "+
-					"authorization: {defaultAction: Deny, rules: [{action: Allow, principal: {clientCIDRs: [<ip>/32]}}]}}")),
-		convert("contour", deployment("projectcontour/contour:v1.30.0", "serve"), object("projectcontour.io/v1", "HTTPProxy", ownName,
-			"spec: {virtualhost: {fqdn: "+ownHost+"}, routes: [{services: [{name: app<n>, port: 80}]}]}")),
+		envoyGateway(ownRoute),
+		renamed("gateway_per_team", gatewayPerTeam),
+		contour(""),
+		renamed("contour_tls", contour(", tls: {secretName: app<n>}")),
 		convert("nginx-inc", deployment("nginx/nginx-ingress:4.0.0", ""), object("k8s.nginx.org/v1", "VirtualServer", ownName,
 			"spec: {host: "+ownHost+", upstreams: [{name: web, service: app<n>, port: 80}], routes: [{path: /, action: {pass: web}}]}")),
 		inOneFile("ingress", "", allowList+service(ownName)),
