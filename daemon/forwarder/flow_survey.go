@@ -9,7 +9,7 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// surveyInterval lets the renewal of a waiting client be late twice before its entry expires.
+// surveyInterval lets the renewal of a waiting client be late three times before its entry expires.
 const surveyInterval = 20 * time.Second
 
 // flowSurvey lists all flows of the services, also the closed ones, once for both of its parts.
@@ -49,5 +49,5 @@ func (v *flowSurvey) run(state *serviceState, now time.Time) ([]portShortage, er
 		v.ports.visit(state, f)
 	})
 	failures, failuresErr := table.FailedInsertions()
-	return v.ports.conclude(failures, now), errors.Join(err, failuresErr, v.waiting.renew(table))
+	return v.ports.conclude(failures, now), errors.Join(err, failuresErr, renewWaiting(table, v.waiting.conclude(now)))
 }

@@ -33,8 +33,56 @@ func flowToDatabase(port int, tcpState uint8) conntrack.Flow {
 	}
 }
 
+// fakeEntries stands for the kernel's table of half-closed connections.
+type fakeEntries struct {
+	now     time.Time
+	flows   []conntrack.Flow
+	expires map[conntrack.Key]time.Time
+	waiting waitingClients
+}
+
+func (e *fakeEntries) add(count int, change func(*conntrack.Flow)) conntrack.Flow {
+	const closeWait, firstPort = 5, 20000
+	if e.expires == nil {
+		e.now, e.expires = time.Now(), map[conntrack.Key]time.Time{}
+	}
+	for range count {
+		f := flowToDatabase(firstPort+len(e.flows), closeWait)
+		if f.ClientClosedFirst, f.TimeoutSeconds = true, 60; change != nil {
+			change(&f)
+		}
+		e.flows = append(e.flows, f)
+		e.passPacket(f)
+	}
+	return e.flows[len(e.flows)-1]
+}
+
+func (e *fakeEntries) passPacket(f conntrack.Flow) {
+	e.expires[f.Key] = e.now.Add(time.Duration(f.TimeoutSeconds) * time.Second)
+}
+
+func (e *fakeEntries) isAlive(f conntrack.Flow) bool { return e.expires[f.Key].After(e.now) }
+
+// survey runs the surveys of a period, and returns how many entries the last one has renewed.
+func (e *fakeEntries) survey(period time.Duration) (renewed int) {
+	state := stateWithDatabase()
+	for range period / surveyInterval {
+		e.now = e.now.Add(surveyInterval)
+		for _, f := range e.flows {
+			if f.TimeoutSeconds = uint32(e.expires[f.Key].Sub(e.now) / time.Second); e.isAlive(f) {
+				e.waiting.visit(state, f, e.now)
+			}
+		}
+		due := e.waiting.conclude(e.now)
+		for _, f := range due {
+			e.expires[f.Key] = e.now.Add(renewalSeconds * time.Second)
+		}
+		renewed = len(due)
+	}
+	return renewed
+}
+
 func TestWhichHalfClosedConnectionsAreRenewed(t *testing.T) {
-	const closeWait = 5
 	for name, c := range map[string]struct {
 		change      func(*conntrack.Flow)
 		waited      time.Duration
@@ -50,20 +98,39 @@ func TestWhichHalfClosedConnectionsAreRenewed(t *testing.T) {
 		"a raised sysctl":      {change: func(f *conntrack.Flow) { f.TimeoutSeconds = 600 }, count: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			state, now, waiting := stateWithDatabase(), time.Now(), waitingClients{}
-			for _, at := range []time.Time{now, now.Add(c.waited)} {
-				waiting = waitingClients{since: waiting.found}
-				for i := range c.count {
-					f := flowToDatabase(20000+i, closeWait)
-					if f.ClientClosedFirst = true; c.change != nil {
-						c.change(&f)
-					}
-					waiting.visit(state, f, at)
-				}
-			}
-			if len(waiting.due) != c.want {
-				t.Errorf("%d entries are renewed, want %d", len(waiting.due), c.want)
+			var entries fakeEntries
+			entries.add(c.count, c.change)
+			if renewed := entries.survey(surveyInterval + c.waited); renewed != c.want {
+				t.Errorf("%d entries are renewed, want %d", renewed, c.want)
 			}
 		})
+	}
+}
+
+func TestTheHourOfAWaitingClientCountsFromItsLastPacket(t *testing.T) {
+	for _, afterSurvey := range []time.Duration{0, surveyInterval / 2, surveyInterval - time.Second} {
+		var entries fakeEntries
+		silent, answered := entries.add(1, nil), entries.add(1, nil)
+		entries.survey(maxWait / 2)
+		entries.passPacket(answered)
+		entries.expires[answered.Key] = entries.expires[answered.Key].Add(afterSurvey)
+		if entries.survey(maxWait); entries.isAlive(silent) || !entries.isAlive(answered) {
+			t.Errorf("a packet %s after a survey: the silent connection lives: %t, and the other: %t",
+				afterSurvey, entries.isAlive(silent), entries.isAlive(answered))
+		}
+		if entries.survey(3 * time.Minute); entries.isAlive(answered) {
+			t.Error("the connection outlives its last packet by more than an hour")
+		}
+	}
+}
+
+// If a pod never closes its connections, their entries fill the port's places.
+func TestANewWaitingClientDisplacesAnOldOne(t *testing.T) {
+	var entries fakeEntries
+	entries.add(2*maxWaitingPerPort, nil)
+	entries.survey(surveyInterval)
+	late := entries.add(1, nil)
+	if renewed := entries.survey(3 * time.Minute); renewed != maxWaitingPerPort || !entries.isAlive(late) {
+		t.Errorf("%d entries are renewed, and that of the new client lives: %t", renewed, entries.isAlive(late))
 	}
 }
