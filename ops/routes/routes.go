@@ -95,6 +95,8 @@ type Table struct {
 	// faults has the most frequent reason of each route whose requests are failing.
 	faults   map[traffic.RouteKey]failure.Reason
 	failures []failure.Summary
+	// endpointCounts is set only during a search that needs the count of every route, because a map is faster than the model's tree.
+	endpointCounts map[model.UpstreamID]int
 }
 
 func (t Table) Describe(hit Hit) Route {
@@ -148,7 +150,18 @@ func canaries(route *model.Route) []canary.Canary {
 }
 
 func (t Table) countEndpoints(id model.UpstreamID) int {
+	if t.endpointCounts != nil {
+		return t.endpointCounts[id]
+	}
 	return len(t.Model.UpstreamNamed(id).PeersInUse())
+}
+
+func (t Table) withEndpointCounts() Table {
+	t.endpointCounts = make(map[model.UpstreamID]int, t.Model.Upstreams.Len())
+	for u := range t.Model.Upstreams.All() {
+		t.endpointCounts[u.ID] = len(u.PeersInUse())
+	}
+	return t
 }
 
 func (t Table) unavailableReason(route *model.Route) string {

@@ -53,6 +53,9 @@ func (t Table) Search(q Query, start, end int) (hits []Hit, total int, err error
 	if !known {
 		return nil, 0, fmt.Errorf("sort: %q is not known; write rate, errors or p99", q.Sort)
 	}
+	if q.Troubled {
+		t = t.withEndpointCounts()
+	}
 	hits, total = t.collect(q, newMatcher(q.Words).matches, sortValueOf, start, end)
 	// A pasted URL, or a name below a wildcard, occurs in the text of no route.
 	if servesURL := urlMatcher(q.Words); total == 0 && !q.Troubled && servesURL != nil {
