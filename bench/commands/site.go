@@ -148,10 +148,8 @@ func (s *site) measure(ctx context.Context, r *results, shape shape, size int) {
 	}
 	for _, request := range siteRequests() {
 		request.Timeout = loadTimeout
-		if r.wants(requestName(shape, request)) {
-			s.awaitIdle(ctx)
-		}
 		r.sample(ctx, requestName(shape, request), size, linearBudget, func() (time.Duration, error) {
+			s.awaitIdle(ctx)
 			return s.daemonCPU(func() error { return admin.Call(ctx, s.RuntimeDir(), request, new(json.RawMessage)) })
 		})
 	}
@@ -160,12 +158,12 @@ func (s *site) measure(ctx context.Context, r *results, shape shape, size int) {
 	}
 }
 
-// awaitIdle lets the daemon finish a garbage collection or a save, which can outlast all runs of a short request. It gives up silently,
-// because the request then reports a dead daemon.
+// awaitIdle lets the daemon finish a save, or a collection of the previous run's garbage, which can outlast several runs. It gives up
+// silently, because the request then reports a dead daemon.
 func (s *site) awaitIdle(ctx context.Context) {
-	const window, maxWindows = 200 * time.Millisecond, 50
+	const window, maxWindows = 25 * time.Millisecond, 400
 	for range maxWindows {
-		if spent, err := s.daemonCPU(func() error { return stage.Wait(ctx, window) }); err != nil || spent < window/100 {
+		if spent, err := s.daemonCPU(func() error { return stage.Wait(ctx, window) }); err != nil || spent < window/25 {
 			return
 		}
 	}
@@ -176,6 +174,11 @@ func (s *site) run(ctx context.Context, line string) (time.Duration, error) {
 	s.runs++
 	if err := os.WriteFile(filepath.Join(s.dir, "extra.yaml"), []byte(extraManifest(s.runs)), 0o600); err != nil {
 		return 0, fmt.Errorf("write a manifest: %w", err)
+	}
+	if line == "reload" { // Only a changed setting of the routes makes the daemon look for those that would close.
+		if err := s.Configure(fmt.Sprintf("allowedResponseHeaders: [X-Run%d]", s.runs)); err != nil {
+			return 0, err
+		}
 	}
 	// The flag follows the first word, because completion takes the last word for the text that the user has typed.
 	words := strings.Fields(strings.ReplaceAll(line, "<run>", fmt.Sprint(s.runs)))
