@@ -74,10 +74,12 @@ func (l *Lender) index(at int, d manifests.Raw) {
 			names = append(names, target.Name)
 		}
 	default:
-		if names = targetsOfForeignPolicy(d); len(names) == 0 {
+		targets := targetsOfForeignPolicy(d)
+		if len(targets) == 0 {
 			l.always = append(l.always, at)
 			return
 		}
+		names = append(names, targets...) // Its own name counts too, because a mapping in headgate.yaml is checked against it.
 	}
 	if l.byName[namespace] == nil {
 		l.byName[namespace] = map[string][]int{}

@@ -46,15 +46,16 @@ func TestAPartBorrowsEachPolicyThatMayApplyToIt(t *testing.T) {
 		foreign("edge", "class", "targetRef: {kind: GatewayClass, name: public}"),
 		foreign("shop", "elsewhere", "targetRef: {kind: HTTPRoute, name: unrelated}"),
 		foreign("wiki", "namesake", "targetRef: {kind: HTTPRoute, name: web}"),
+		foreign("shop", "replaced", "targetRef: {kind: HTTPRoute, name: gone}"),
 		own("login"), own("configured"), own("unused"),
 	)
 	route := "{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, " +
 		"metadata: {namespace: shop, name: web, annotations: {headgate.io/policies: login}}}"
 	var got []string
-	for _, at := range New(documents, []byte("use: shop/configured")).Find(split(t, route)) {
+	for _, at := range New(documents, []byte("use: shop/configured, replaces: SecurityPolicy/shop/replaced")).Find(split(t, route)) {
 		got = append(got, documents[at].Key.Name)
 	}
-	if want := []string{"by-name", "single", "by-label", "across", "class", "login", "configured"}; !slices.Equal(got, want) {
+	if want := []string{"by-name", "single", "by-label", "across", "class", "replaced", "login", "configured"}; !slices.Equal(got, want) {
 		t.Errorf("the route borrows %q, want %q", got, want)
 	}
 }
