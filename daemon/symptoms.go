@@ -54,6 +54,7 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 		s.countedBuild = loopStatus.Result
 		s.inventory = symptoms.InventoryOf(loopStatus.Result.Model, loopStatus.Objects.Nodes)
 		s.unreadyServices.Observe(now, loopStatus.Result.Model, loopStatus.Objects)
+		s.retryDetector.ObserveEndpoints(now, loopStatus.Objects.EndpointSlices)
 	}
 	if now.Sub(s.failingRoutesAt) >= failingRoutesInterval {
 		s.failingRoutesAt = now

@@ -40,7 +40,7 @@ func proxyKinds() []Kind {
 		{
 			Code: ManyRetries, Severity: Warning, Topic: TopicHost,
 			Meaning: "For a minute, a quarter of the Services in use, and at least three, have needed 5 retries per 100 requests, " +
-				"or one per 1,000 after a connect timeout. " +
+				"or one per 1,000 after a connect timeout. A Service that has just lost a pod does not count. " +
 				"This host may lose packets to the pods. If the next host has the same condition, look at the nodes and the network.",
 			Remedy: "headgate drain",
 		},

@@ -1,9 +1,15 @@
 package symptoms
 
 import (
+	"maps"
+	"net/netip"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"headgate/gateway/snapshot"
 	"headgate/internal/health"
+	"headgate/internal/sorted"
 	"headgate/sync/status/kubestatus"
 	"headgate/sync/telemetry/traffic"
 )
@@ -22,20 +28,52 @@ const (
 	minConnectTimeoutShare = 0.001
 	// retryGracePeriod outlasts the traffic window, so that one burst, as when a node is drained, is not reported.
 	retryGracePeriod = time.Minute
+	// departureMemory outlasts the traffic window, which holds the retries that a pod has caused before it left its Service.
+	departureMemory = 45 * time.Second
 )
 
 // RetryDetector reports a host that keeps retrying the requests of many Services, as it does if its link to the pods loses packets.
 // The zero value is ready to use.
 type RetryDetector struct {
-	since time.Time // zero while retries are not widespread
+	since      time.Time // zero while retries are not widespread
+	endpoints  sorted.List[*snapshot.EndpointSlice]
+	departures map[string]time.Time // when each Service last lost a ready pod, by "namespace/name"
+}
+
+// ObserveEndpoints takes the EndpointSlices of each new build. A pod that stops before it leaves its Service causes retries on a healthy
+// network, so Observe leaves out the Services that are rolling.
+func (d *RetryDetector) ObserveEndpoints(now time.Time, endpoints sorted.List[*snapshot.EndpointSlice]) {
+	if d.departures == nil {
+		d.departures = map[string]time.Time{}
+	}
+	for old, next := range d.endpoints.Changes(endpoints) {
+		if old != nil && !readyAddresses(next).IsSuperset(readyAddresses(old)) {
+			d.departures[old.Service.String()] = now
+		}
+	}
+	d.endpoints = endpoints
+}
+
+// The slice is nil if it has been deleted.
+func readyAddresses(slice *snapshot.EndpointSlice) sets.Set[netip.Addr] {
+	ready := sets.New[netip.Addr]()
+	if slice != nil {
+		for _, e := range slice.Endpoints {
+			if e.Ready {
+				ready.Insert(e.Addresses...)
+			}
+		}
+	}
+	return ready
 }
 
 // Observe takes the counts of the current traffic window.
 func (d *RetryDetector) Observe(now time.Time, services map[string]traffic.ServiceRetries) health.List {
 	var inUse, retried int
 	var sum traffic.ServiceRetries
-	for _, s := range services {
-		if s.Requests < minServiceRequests {
+	maps.DeleteFunc(d.departures, func(_ string, at time.Time) bool { return now.Sub(at) > departureMemory })
+	for name, s := range services {
+		if _, isRolling := d.departures[name]; isRolling || s.Requests < minServiceRequests {
 			continue
 		}
 		inUse++

@@ -2,10 +2,13 @@ package symptoms
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
+	"headgate/gateway/snapshot"
+	"headgate/internal/sorted"
 	"headgate/sync/telemetry/traffic"
 )
 
@@ -57,5 +60,41 @@ func TestBurstsOfRetriesAreNotReported(t *testing.T) {
 		if list := d.Observe(now, services); len(list) > 0 || d.IsWidespread() != (services != nil) {
 			t.Errorf("got %v, and widespread is %v", list, d.IsWidespread())
 		}
+	}
+}
+
+func TestALongRolloutIsNotTakenForPacketLoss(t *testing.T) {
+	const serviceCount = 4
+	services := retriedServices(serviceCount, traffic.ServiceRetries{Requests: 400, Retries: 6, ConnectTimeouts: 6}, 0)
+	var d RetryDetector
+	now := time.Now()
+	// Each Service has the pods from first to last.
+	observe := func(first, last int) bool {
+		now = now.Add(15 * time.Second)
+		var all []*snapshot.EndpointSlice
+		for i := range serviceCount {
+			key := snapshot.Key{Namespace: "retried", Name: fmt.Sprint(i)}
+			slice := &snapshot.EndpointSlice{Meta: snapshot.Meta{Key: key}, Service: key}
+			for pod := first; pod <= last; pod++ {
+				address := netip.AddrFrom4([4]byte{10, 0, byte(i), byte(pod)})
+				slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{address}, Ready: true})
+			}
+			all = append(all, slice)
+		}
+		d.ObserveEndpoints(now, sorted.Of(all...))
+		return len(d.Observe(now, services)) > 0
+	}
+	const steps = 20
+	for step := range steps {
+		if observe(step, step+3) {
+			t.Fatalf("step %d of the rollout is reported", step)
+		}
+	}
+	var isReported bool
+	for added := range 8 {
+		isReported = observe(steps-1, steps+2+added)
+	}
+	if !isReported {
+		t.Error("retries are not reported two minutes after the rollout, while pods are only added")
 	}
 }
