@@ -210,6 +210,9 @@ func (t Table) ClosedReason(key traffic.RouteKey) (why, problemID string) {
 }
 
 func (t Table) problemsOfRoute(host *model.Host, route *model.Route) []admin.Problem {
+	if len(t.Problems) == 0 { // A search asks about every route, and reading their names would take half of its time.
+		return nil
+	}
 	secretNamespace, secret, _ := strings.Cut(string(host.Certificate), "/")
 	serviceNamespace, service := route.Source.ServiceName()
 	var found []admin.Problem
