@@ -89,15 +89,6 @@ func ForeignKind(apiVersion, name string) (Kind, bool) {
 	return candidates[0], true
 }
 
-// ReadForeignPolicy takes a kind that ForeignKind has returned, and an object of that kind.
-func ReadForeignPolicy(kind Kind, objectJSON []byte) *ForeignPolicy {
-	raw := kind.New()
-	_ = json.Unmarshal(objectJSON, raw) // This cannot fail, because the type accepts any JSON object.
-	trimmed, _ := kind.Trim(raw)
-	policy, _ := trimmed.(*ForeignPolicy)
-	return policy
-}
-
 func mayMeanGroup(written, known string) bool {
 	// A group without a dot, or the group of Gateway API, names no project, so it may stand for any.
 	if !strings.Contains(written, ".") || written == GatewayGroup {

@@ -2,6 +2,7 @@ package framework
 
 import (
 	"cmp"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -269,7 +270,12 @@ func foreignPolicy(o *Object) *snapshot.ForeignPolicy {
 	if !isPolicy {
 		return nil
 	}
-	return snapshot.ReadForeignPolicy(kind, []byte(report.CompactJSON(o.Copy())))
+	raw := kind.New()
+	objectJSON := report.CompactJSON(o.Copy())
+	_ = json.Unmarshal([]byte(objectJSON), raw) // This cannot fail, because the type accepts any JSON object.
+	trimmed, _ := kind.Trim(raw)
+	policy, _ := trimmed.(*snapshot.ForeignPolicy)
+	return policy
 }
 
 func matchesPolicyTarget(target snapshot.PolicyTarget, policyNamespace string, candidate *Object) bool {

@@ -28,13 +28,16 @@ type Lender struct {
 	documents   []manifests.Raw
 	commonWords map[string]bool
 	always      []int
-	// byName is indexed by namespace, and then by the word that calls for a document. Objects without a namespace are under "".
+	// byName is indexed by namespace, and then by the word that calls for a document.
 	byName map[string]map[string][]int
 	// byAddress has the LoadBalancer Services, which can conflict over an address without naming each other.
 	byAddress map[string][]int
 	// balancers has the same Services, which also compete for the free addresses of the pools.
 	balancers []int
 }
+
+// anyName is a word that every part mentions. It is also the namespace of the objects that have none.
+const anyName = ""
 
 // maxLentBalancers keeps the time linear. With more LoadBalancer Services, only a part that has them all shows whether the pools run out.
 const maxLentBalancers = 100
@@ -55,6 +58,7 @@ func (l *Lender) index(at int, d manifests.Raw) {
 			Type       string
 			From       []struct{ Namespace string }
 			TargetRefs []struct{ Name string }
+			ParentRef  snapshot.Key
 		}
 	}
 	_ = json.Unmarshal(d.JSON, &object) // The part that has all documents reports a malformed one.
@@ -62,7 +66,7 @@ func (l *Lender) index(at int, d manifests.Raw) {
 	switch d.Kind {
 	case "Service", "Secret", "ConfigMap", snapshot.KindEdgePolicy:
 	case "Namespace":
-		namespace = ""
+		namespace = anyName
 	case "EndpointSlice":
 		names = []string{object.Metadata.Labels["kubernetes.io/service-name"]}
 	case "ReferenceGrant", "BackendTLSPolicy":
@@ -73,22 +77,18 @@ func (l *Lender) index(at int, d manifests.Raw) {
 		for _, target := range object.Spec.TargetRefs {
 			names = append(names, target.Name)
 		}
+	case "ListenerSet":
+		parent := object.Spec.ParentRef
+		l.addName(at, cmp.Or(parent.Namespace, namespace), parent.Name)
 	default:
-		targets := targetsOfForeignPolicy(d)
-		if len(targets) == 0 {
+		if _, isForeignPolicy := snapshot.ForeignKind(d.APIVersion, d.Kind); !isForeignPolicy {
 			l.always = append(l.always, at)
 			return
 		}
-		names = append(names, targets...) // Its own name counts too, because a mapping in headgate.yaml is checked against it.
-	}
-	if l.byName[namespace] == nil {
-		l.byName[namespace] = map[string][]int{}
+		names = []string{anyName} // It can select objects by their labels, but only in its own namespace.
 	}
 	for _, name := range names {
-		if !plainName.MatchString(cmp.Or(namespace, "-") + name) {
-			l.always = append(l.always, at)
-		}
-		l.byName[namespace][name] = append(l.byName[namespace][name], at)
+		l.addName(at, namespace, name)
 	}
 	if object.Spec.Type == string(snapshot.ServiceLoadBalancer) {
 		l.balancers = append(l.balancers, at)
@@ -98,30 +98,20 @@ func (l *Lender) index(at int, d manifests.Raw) {
 	}
 }
 
-// targetsOfForeignPolicy returns nil unless the document is another product's policy that only names objects of its own namespace.
-func targetsOfForeignPolicy(d manifests.Raw) (names []string) {
-	kind, isPolicy := snapshot.ForeignKind(d.APIVersion, d.Kind)
-	if !isPolicy {
-		return nil
+func (l *Lender) addName(at int, namespace, name string) {
+	if !plainName.MatchString(cmp.Or(namespace, "-") + name) {
+		l.always = append(l.always, at)
 	}
-	policy := snapshot.ReadForeignPolicy(kind, d.JSON)
-	if policy == nil {
-		return nil
+	if l.byName[namespace] == nil {
+		l.byName[namespace] = map[string][]int{}
 	}
-	for _, t := range policy.Targets {
-		isLocal := t.Kind != "" && t.Kind != "GatewayClass" && (t.Namespace == "" || t.Namespace == d.Key.Namespace)
-		if !isLocal || t.Name == "" {
-			return nil
-		}
-		names = append(names, t.Name)
-	}
-	return names
+	l.byName[namespace][name] = append(l.byName[namespace][name], at)
 }
 
 // Find returns the sorted positions of the documents that a part mentions, or that those mention in turn.
 func (l *Lender) Find(part []manifests.Raw) []int {
 	words := maps.Clone(l.commonWords)
-	words[""] = true
+	words[anyName] = true
 	found := map[int]bool{}
 	unread := slices.Clone(part)
 	take := func(positions []int) {

@@ -1,6 +1,7 @@
 package lending
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -30,32 +31,30 @@ func TestAPartThatTakesAnAddressBorrowsAllLoadBalancers(t *testing.T) {
 	}
 }
 
-func TestAPartBorrowsEachPolicyThatMayApplyToIt(t *testing.T) {
-	foreign := func(namespace, name, spec string) string {
-		return "{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {namespace: " + namespace + ", name: " + name +
-			"}, spec: {" + spec + "}}"
+func TestAGatewayBorrowsEachPolicyAndListenerSetThatMayConcernIt(t *testing.T) {
+	object := func(apiVersion, kind string) func(namespace, name, spec string) string {
+		return func(namespace, name, spec string) string {
+			return fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {namespace: %s, name: %s}, spec: {%s}}", apiVersion, kind, namespace, name, spec)
+		}
 	}
-	own := func(name string) string {
-		return "{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {namespace: shop, name: " + name + "}}"
-	}
+	foreign, own := object("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy"), object("headgate.io/v1alpha1", "EdgePolicy")
+	listenerSet := object("gateway.networking.k8s.io/v1", "ListenerSet")
 	documents := split(t,
-		foreign("shop", "by-name", "targetRefs: [{kind: HTTPRoute, name: other}, {kind: HTTPRoute, name: web}]"),
-		foreign("shop", "single", "targetRef: {kind: HTTPRoute, name: web}"),
-		foreign("blog", "by-label", "targetRefs: [{kind: HTTPRoute, name: x}], targetSelectors: [{kind: HTTPRoute, matchLabels: {a: b}}]"),
-		foreign("edge", "across", "targetRef: {kind: HTTPRoute, namespace: shop, name: web}"),
-		foreign("edge", "class", "targetRef: {kind: GatewayClass, name: public}"),
-		foreign("shop", "elsewhere", "targetRef: {kind: HTTPRoute, name: unrelated}"),
-		foreign("wiki", "namesake", "targetRef: {kind: HTTPRoute, name: web}"),
-		foreign("shop", "replaced", "targetRef: {kind: HTTPRoute, name: gone}"),
-		own("login"), own("configured"), own("unused"),
+		foreign("shop", "by-name", "targetRef: {kind: Gateway, name: web}"),
+		foreign("shop", "by-label", "targetSelectors: [{kind: Gateway, matchLabels: {a: b}}]"),
+		foreign("legacy", "replaced", "targetRef: {kind: HTTPRoute, name: gone}"),
+		foreign("wiki", "namesake", "targetRef: {kind: Gateway, name: web}"),
+		own("shop", "login", ""), own("shop", "configured", ""), own("shop", "unused", ""),
+		listenerSet("shop", "local", "parentRef: {name: web}"), listenerSet("blog", "across", "parentRef: {namespace: shop, name: web}"),
+		listenerSet("wiki", "elsewhere", "parentRef: {name: web}"),
 	)
-	route := "{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, " +
+	gateway := "{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, " +
 		"metadata: {namespace: shop, name: web, annotations: {headgate.io/policies: login}}}"
 	var got []string
-	for _, at := range New(documents, []byte("use: shop/configured, replaces: SecurityPolicy/shop/replaced")).Find(split(t, route)) {
+	for _, at := range New(documents, []byte("use: shop/configured, replaces: SecurityPolicy/legacy/replaced")).Find(split(t, gateway)) {
 		got = append(got, documents[at].Key.Name)
 	}
-	if want := []string{"by-name", "single", "by-label", "across", "class", "replaced", "login", "configured"}; !slices.Equal(got, want) {
-		t.Errorf("the route borrows %q, want %q", got, want)
+	if want := []string{"by-name", "by-label", "replaced", "login", "configured", "local", "across"}; !slices.Equal(got, want) {
+		t.Errorf("the Gateway borrows %q, want %q", got, want)
 	}
 }
