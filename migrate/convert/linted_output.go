@@ -1,10 +1,12 @@
 package convert
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 
+	"headgate/gateway/snapshot"
 	"headgate/migrate/framework"
 	"headgate/migrate/lending"
 	"headgate/migrate/report"
@@ -19,12 +21,23 @@ type lintedOutput struct {
 	byFile   map[string]*framework.Manifest
 	gateways []int
 	routes   map[*framework.Object][]int // by the input route that they were made from
-	shared   []int                       // everything but Gateways and routes
-	lender   *lending.Lender             // of the shared files; nil for a single Gateway
+	// listenerSets is indexed by their Gateway. Beside another Gateway, they would seem to share an address, and so to conflict.
+	listenerSets map[snapshot.Key][]int
+	shared       []int           // everything else
+	lender       *lending.Lender // of the shared files; nil for a single Gateway
 }
 
 func (m *migration) newLintedOutput(dependencies []lint.File) *lintedOutput {
-	out := &lintedOutput{files: slices.Clone(dependencies), byFile: map[string]*framework.Manifest{}, routes: map[*framework.Object][]int{}}
+	out := &lintedOutput{
+		files: slices.Clone(dependencies), byFile: map[string]*framework.Manifest{},
+		routes: map[*framework.Object][]int{}, listenerSets: map[snapshot.Key][]int{},
+	}
+	isGateway := map[snapshot.Key]bool{}
+	for _, o := range m.Manifests {
+		if o.Kind == "Gateway" {
+			isGateway[snapshot.Key{Namespace: o.Namespace, Name: o.Name}] = true
+		}
+	}
 	for at := range dependencies {
 		out.shared = append(out.shared, at)
 	}
@@ -37,6 +50,8 @@ func (m *migration) newLintedOutput(dependencies []lint.File) *lintedOutput {
 			out.gateways = append(out.gateways, at)
 		case slices.Contains(framework.RouteKinds(), o.Kind):
 			out.routes[o.From] = append(out.routes[o.From], at)
+		case o.Kind == "ListenerSet" && isGateway[gatewayOf(o)]:
+			out.listenerSets[gatewayOf(o)] = append(out.listenerSets[gatewayOf(o)], at)
 		default:
 			out.shared = append(out.shared, at)
 		}
@@ -47,11 +62,17 @@ func (m *migration) newLintedOutput(dependencies []lint.File) *lintedOutput {
 	return out
 }
 
-// filesOf returns a Gateway with its routes, and the shared files that they need. The first Gateway gets all shared files, so that each of
-// them is linted at least once.
+func gatewayOf(listenerSet *framework.Manifest) snapshot.Key {
+	parent := specOf(listenerSet).Key("parentRef")
+	return snapshot.Key{Namespace: cmp.Or(parent.Key("namespace").Text(), listenerSet.Namespace), Name: parent.Key("name").Text()}
+}
+
+// filesOf returns a Gateway with its ListenerSets and routes, and the shared files that they need. The first Gateway gets all shared files,
+// so that each of them is linted at least once.
 func (out *lintedOutput) filesOf(gateway int) (files []lint.File) {
-	positions := []int{gateway}
-	for _, source := range out.byFile[out.files[gateway].Name].Routes {
+	manifest := out.byFile[out.files[gateway].Name]
+	positions := append([]int{gateway}, out.listenerSets[snapshot.Key{Namespace: manifest.Namespace, Name: manifest.Name}]...)
+	for _, source := range manifest.Routes {
 		positions = append(positions, out.routes[source]...)
 	}
 	if gateway == out.gateways[0] {

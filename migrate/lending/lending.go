@@ -58,7 +58,6 @@ func (l *Lender) index(at int, d manifests.Raw) {
 			Type       string
 			From       []struct{ Namespace string }
 			TargetRefs []struct{ Name string }
-			ParentRef  snapshot.Key
 		}
 	}
 	_ = json.Unmarshal(d.JSON, &object) // The part that has all documents reports a malformed one.
@@ -77,9 +76,6 @@ func (l *Lender) index(at int, d manifests.Raw) {
 		for _, target := range object.Spec.TargetRefs {
 			names = append(names, target.Name)
 		}
-	case "ListenerSet":
-		parent := object.Spec.ParentRef
-		l.addName(at, cmp.Or(parent.Namespace, namespace), parent.Name)
 	default:
 		if _, isForeignPolicy := snapshot.ForeignKind(d.APIVersion, d.Kind); !isForeignPolicy {
 			l.always = append(l.always, at)
@@ -87,8 +83,14 @@ func (l *Lender) index(at int, d manifests.Raw) {
 		}
 		names = []string{anyName} // It can select objects by their labels, but only in its own namespace.
 	}
+	if l.byName[namespace] == nil {
+		l.byName[namespace] = map[string][]int{}
+	}
 	for _, name := range names {
-		l.addName(at, namespace, name)
+		if !plainName.MatchString(cmp.Or(namespace, "-") + name) {
+			l.always = append(l.always, at)
+		}
+		l.byName[namespace][name] = append(l.byName[namespace][name], at)
 	}
 	if object.Spec.Type == string(snapshot.ServiceLoadBalancer) {
 		l.balancers = append(l.balancers, at)
@@ -96,16 +98,6 @@ func (l *Lender) index(at int, d manifests.Raw) {
 			l.byAddress[address] = append(l.byAddress[address], at)
 		}
 	}
-}
-
-func (l *Lender) addName(at int, namespace, name string) {
-	if !plainName.MatchString(cmp.Or(namespace, "-") + name) {
-		l.always = append(l.always, at)
-	}
-	if l.byName[namespace] == nil {
-		l.byName[namespace] = map[string][]int{}
-	}
-	l.byName[namespace][name] = append(l.byName[namespace][name], at)
 }
 
 // Find returns the sorted positions of the documents that a part mentions, or that those mention in turn.

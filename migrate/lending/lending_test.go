@@ -31,22 +31,19 @@ func TestAPartThatTakesAnAddressBorrowsAllLoadBalancers(t *testing.T) {
 	}
 }
 
-func TestAGatewayBorrowsEachPolicyAndListenerSetThatMayConcernIt(t *testing.T) {
+func TestAGatewayBorrowsEachPolicyThatMayConcernIt(t *testing.T) {
 	object := func(apiVersion, kind string) func(namespace, name, spec string) string {
 		return func(namespace, name, spec string) string {
 			return fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {namespace: %s, name: %s}, spec: {%s}}", apiVersion, kind, namespace, name, spec)
 		}
 	}
 	foreign, own := object("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy"), object("headgate.io/v1alpha1", "EdgePolicy")
-	listenerSet := object("gateway.networking.k8s.io/v1", "ListenerSet")
 	documents := split(t,
 		foreign("shop", "by-name", "targetRef: {kind: Gateway, name: web}"),
 		foreign("shop", "by-label", "targetSelectors: [{kind: Gateway, matchLabels: {a: b}}]"),
 		foreign("legacy", "replaced", "targetRef: {kind: HTTPRoute, name: gone}"),
 		foreign("wiki", "namesake", "targetRef: {kind: Gateway, name: web}"),
 		own("shop", "login", ""), own("shop", "configured", ""), own("shop", "unused", ""),
-		listenerSet("shop", "local", "parentRef: {name: web}"), listenerSet("blog", "across", "parentRef: {namespace: shop, name: web}"),
-		listenerSet("wiki", "elsewhere", "parentRef: {name: web}"),
 	)
 	gateway := "{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, " +
 		"metadata: {namespace: shop, name: web, annotations: {headgate.io/policies: login}}}"
@@ -54,7 +51,7 @@ func TestAGatewayBorrowsEachPolicyAndListenerSetThatMayConcernIt(t *testing.T) {
 	for _, at := range New(documents, []byte("use: shop/configured, replaces: SecurityPolicy/legacy/replaced")).Find(split(t, gateway)) {
 		got = append(got, documents[at].Key.Name)
 	}
-	if want := []string{"by-name", "by-label", "replaced", "login", "configured", "local", "across"}; !slices.Equal(got, want) {
+	if want := []string{"by-name", "by-label", "replaced", "login", "configured"}; !slices.Equal(got, want) {
 		t.Errorf("the Gateway borrows %q, want %q", got, want)
 	}
 }

@@ -3,6 +3,7 @@ package products
 import (
 	"fmt"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,9 +14,13 @@ import (
 )
 
 // Each team has a Gateway and a protected route. The route is served only if its validation has the policy and the ReferenceGrant.
+// The ListenerSets all have one port, which is no conflict, because each Gateway has its own address.
 const teamWithGateway = `---
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: web, namespace: team%[1]d},
-  spec: {gatewayClassName: envoy, listeners: [{name: http, port: 80, protocol: HTTP}]}}
+  spec: {gatewayClassName: envoy, allowedListeners: {namespaces: {from: Same}}, listeners: [{name: http, port: 80, protocol: HTTP}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: ListenerSet, metadata: {name: more, namespace: team%[1]d},
+  spec: {parentRef: {name: web}, listeners: [{name: other, port: 8080, protocol: HTTP}]}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: app, namespace: team%[1]d},
   spec: {parentRefs: [{name: web}], hostnames: [team%[1]d.test], rules: [{backendRefs: [{name: app, namespace: pods%[1]d, port: 80}]}]}}
@@ -46,6 +51,9 @@ func TestEachOfManyGatewaysIsValidatedAtALinearCost(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		if err != nil || len(result.Routes) != teams {
 			t.Fatalf("%d teams are not converted: %v", teams, err)
+		}
+		if findings := fmt.Sprint(result.Findings); strings.Contains(findings, "ListenerSet") {
+			t.Fatalf("a ListenerSet has a finding: %s", findings)
 		}
 		for _, route := range result.Routes {
 			if route.Verdict != report.Alike || len(route.Findings) > 0 {
