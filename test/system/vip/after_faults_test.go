@@ -29,6 +29,12 @@ func startPairWithFailback(t *testing.T, proxy *viplab.Proxy) (lab *failoverLab,
 	return lab, preferred, standby
 }
 
+func awaitLastAnnouncement() {
+	// A new owner repeats its announcement for half a second. If a short pause delays one, it draws the clients away from the standby before
+	// the hosts have heard each other.
+	time.Sleep(time.Second)
+}
+
 func (l *failoverLab) openFlowsAt(t *testing.T, h *viplab.Host) (flows []*viplab.Flows) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the VIP", func() bool { return l.holdsVIP(h) })
@@ -60,6 +66,7 @@ func testConnectionsOutlastAFailback(t *testing.T, proxy *viplab.Proxy) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			lab, preferred, standby := startPairWithFailback(t, proxy)
+			awaitLastAnnouncement()
 			repair := inject(t, lab, preferred)
 			flows := lab.openFlowsAt(t, standby)
 			repair()

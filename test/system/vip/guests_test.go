@@ -50,9 +50,7 @@ func startWithKeptVIP(t *testing.T, proxy *viplab.Proxy, services ...forward.Ser
 	lab, preferred, standby = startPairWithFailback(t, proxy)
 	lab.NewPods(t, 50)
 	lab.Serve(t, services...)
-	// A new owner repeats its announcement for half a second. If a short pause delays one, it draws the clients away from the standby before
-	// the hosts have heard each other.
-	time.Sleep(time.Second)
+	awaitLastAnnouncement()
 	resume := hostPaused(t, lab, preferred)
 	flows = lab.openFlowsAt(t, standby)
 	resume()
