@@ -183,6 +183,8 @@ func startEcho(t *testing.T, address string, key snapshot.Key) netip.AddrPort {
 
 func echoHandler(name, jwks string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
+		// If the response ends before the request, Go resets the HTTP/2 stream, and nginx may then drop the response.
+		_, _ = io.Copy(io.Discard, r.Body)
 		for header, value := range map[string]string{"Backend": name, "Path": r.RequestURI, "Host": r.Host, "Protocol": r.Proto} {
 			w.Header().Set("Echo-"+header, value)
 		}
