@@ -34,7 +34,8 @@ func TestAPartThatTakesAnAddressBorrowsAllLoadBalancers(t *testing.T) {
 func TestAGatewayBorrowsEachPolicyThatMayConcernIt(t *testing.T) {
 	object := func(apiVersion, kind string) func(namespace, name, spec string) string {
 		return func(namespace, name, spec string) string {
-			return fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {namespace: %s, name: %s}, spec: {%s}}", apiVersion, kind, namespace, name, spec)
+			return fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {namespace: %s, name: %s}, spec: {%s}}",
+				apiVersion, kind, namespace, name, spec)
 		}
 	}
 	foreign, own := object("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy"), object("headgate.io/v1alpha1", "EdgePolicy")
