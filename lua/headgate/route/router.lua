@@ -523,6 +523,15 @@ function _M:rule(host, path)
     return { type = rule_type, regex = matched_regex, route = route, captures = captures }, err
 end
 
+--- @tparam table rule what _M:rule(host, path) has returned, with the type "prefix"
+function _M.prefix_length(host, rule, path)
+    if rule.path then -- only the rules of Gateway API have it
+        return #rule.path
+    end
+    local paths = host.paths
+    return paths.lengths and select(2, match_prefix(paths, path)) or select(2, match_prefix(paths.outrankable, path))
+end
+
 --- List the hosts whose rules may serve a request for a host, in their order. In Gateway API, a request that matches no rule of its host
 -- goes on to less specific hosts, such as *.shop.test. An Ingress host stands alone.
 -- @treturn boolean|nil true if the next host in the list could not be loaded

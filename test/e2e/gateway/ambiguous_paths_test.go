@@ -425,15 +425,20 @@ func TestDefaultGuardOfLoosePaths(t *testing.T) {
 		"split.gw /ADMIN -> 400", "split.gw /Other/ -> 200", "canary.test /ADMIN -> 400", "canary.test /Other/ -> 200",
 		// No slash is added.
 		"regex.test /users -> 200", "regex.test /USERS/7 -> 401", "a.gw /admin -> 200",
-		// The route's own snippet, limits and permanent redirects do not count.
-		"slashes.test / -> 200", "slashes.test /Cart -> 200", "slashes.test /cart/ -> 302", "snippet.test /PRIVATE/x -> 200",
+		// The conditions of the route's own snippet, limits and permanent redirects do not count.
+		"slashes.test / -> 200", "slashes.test /Cart -> 200", "slashes.test /cart/ -> 302", "snippet.test /FLAG -> 200",
 		"limits.test /Account/Login -> 200", "limits.test /Search -> 200", "limits.test /docs -> 301", "limits.test /docs/ -> 200",
 	}
 	f.applyAndExpect(lines...)
+	f.expectExplainToAgree(lines...)
+}
+
+func (f *pathFixture) expectExplainToAgree(lines ...string) {
+	f.t.Helper()
 	for _, line := range lines {
 		words := strings.Fields(line)
 		if e := f.runExplain(words[0], words[1]); words[2] != "signed" && (e.Reason == explain.Ambiguous) != strings.HasSuffix(line, "400") {
-			t.Errorf("%s: explain says %d %s", line, e.Status, e.Why)
+			f.t.Errorf("%s: explain says %d %s", line, e.Status, e.Why)
 		}
 	}
 }

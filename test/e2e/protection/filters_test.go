@@ -104,7 +104,7 @@ var worldFilters = []*filter{
 		admits: func(input checkInput) bool { return input.method == "GET" }, weak: true},
 	{name: "snippet that bans a location", appliesTo: ingresses,
 		annotations: pairs("server-snippet", "location /metrics { deny all; }"), isBan: true,
-		admits: func(input checkInput) bool { return !strings.HasPrefix(input.path, "/metrics") }, mayRespond: isMetricsPath, weak: true},
+		admits: func(input checkInput) bool { return !isMetricsPath(input) }, mayRespond: isMetricsPath, weak: true},
 	{name: "snippet that bans a header", appliesTo: ingresses, isBan: true,
 		admits:      func(input checkInput) bool { return !input.viaCloudflare },
 		annotations: pairs("configuration-snippet", `if ($http_cf_connecting_ip != "") { return 403; }`)},

@@ -208,7 +208,7 @@ func (w *world) drawURL(o *object) request {
 	// The suffix "x" gives a near miss, such as /adminx.
 	switch {
 	case chosenRule.path == "/" && chosenRule.match != exact:
-		req.target = w.padPath(pick(w, "/", "/x", "/metrics", "/metrics", "/admin", "/queues/%2F"))
+		req.target = w.padPath(pick(w, "/", "/x", "/metrics", "/Metrics", "/admin", "/queues/%2F"))
 	case chosenRule.match == prefix:
 		req.target += w.padPath(pick(w, "", "", "/7", "/7", "/%2F", "x"))
 	}

@@ -5,6 +5,7 @@
 -- The dry run works on `trial`, a throwaway request with the alternative path. `real` is the client's request. One request can have several
 -- alternative paths, and so several dry runs. In both objects, the field `snippet` is the state of the snippet's interpreter.
 local access = require "headgate.filter.snippet.access"
+local loose_locations = require "headgate.filter.snippet.loose_locations"
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 
@@ -21,10 +22,13 @@ local function noop() end
 local function return_true() return true end
 local function set_path(trial, path) trial.path = path end
 
-local function mark_refused(trial)
+local function mark_refused(trial, status)
     trial.refused = true
+    trial.refusal_status = trial.refusal_status or status -- only the first response counts
     return true
 end
+
+local function mark_failed(trial) return mark_refused(trial, "failed") end
 
 -- A redirect may lead to a login. A permanent one does not, because browsers would remember it.
 local function mark_refused_if_temporary(trial, _, status)
@@ -62,7 +66,7 @@ local function replace_methods(trial)
     trial.answer = mark_refused
     trial.respond = mark_refused
     trial.redirect = trial.only_access and mark_refused_if_temporary or mark_refused
-    trial.fail = mark_refused
+    trial.fail = mark_failed
     -- restart would route the request again. That stops the snippet, as a response does, but it is not a refusal.
     trial.restart = return_true
     trial.set_path = set_path
@@ -138,6 +142,9 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
         trial.snippet.values[name] = value
     end
     original_headers.begin(trial, conf.program, has_trusted_proxies)
+    if trial.only_locations then
+        return loose_locations.is_evaded(conf, trial)
+    end
     local stopped_early = run_program(conf, trial) or access.check(conf, trial)
     if trial.only_access then -- limits and rewrites do not count
         return trial.refused == true

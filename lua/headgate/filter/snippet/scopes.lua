@@ -18,6 +18,8 @@ local find, lower, sub = string.find, string.lower, string.sub
 
 local _M = {}
 
+_M.IGNORE_CASE = "ignore case"
+
 local EMPTY = {}
 -- The values of location.match, which are nginx's location modifiers.
 local EXACT, PREFIX, PREFERRED_PREFIX, REGEX, NAMED = "=", "", "^~", "~", "@"
@@ -225,6 +227,7 @@ end
 
 --- Return an iterator over all locations that match a path. It starts with the one that nginx would choose. nginx would run only that one,
 -- but the interpreter runs them all, so that a request cannot bypass a deny rule. This function also works before prepare() has run.
+-- @param loose true ignores letter case and a trailing slash, and IGNORE_CASE only the former
 function _M.locations(conf, path, run_regex, loose)
     local program = conf.program
     -- A route with a regex path ignores case, and so do the exact and prefix locations of its snippet.
@@ -233,7 +236,7 @@ function _M.locations(conf, path, run_regex, loose)
     local search = {
         path = path, run_regex = run_regex, skipped = {},
         normalize_prefix = fold_case,
-        normalize_path = loose and lower_with_slash or fold_case,
+        normalize_path = loose == true and lower_with_slash or fold_case,
     }
     -- A server-level location competes with the route's own path, so its prefix must be at least as long. For example, `location /api` is
     -- ignored on the route /api/v1. On a route with an exact path, only an exact server-level location can win.

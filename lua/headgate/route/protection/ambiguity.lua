@@ -95,17 +95,28 @@ function _M.new(deps)
         return load_failed -- the checks of a host that could not be loaded are unknown, so fail closed
     end
 
+    local function evades_location(r, host, route, path)
+        return route.steps and deps.filters.refuses({
+            host = host, route = route, path = path, listener = r.listener, stamp = r.stamp, phase = r.phase,
+            real_request = r, only_locations = true,
+        })
+    end
+
     --- @treturn table|nil if the reading is rejected, the route to blame: a stand-in for the matching deny prefix, or else `route` itself
     local function find_denying_route(r, route, reading, captures)
         local deny_prefix_route = router:closing(route, reading.path, reading)
         if deny_prefix_route then
             return deny_prefix_route
         end
-        -- The narrow guard runs a snippet only on the path as its rule spells it, and never the request's own snippet. Run loosely, one
-        -- that redirects "/a/" to "/a" would reject "/a".
+        -- The narrow guard matches only a snippet's locations loosely. It runs the rest only on the path as its rule spells it, and never
+        -- for the request's own snippet. Run loosely, one that redirects "/a/" to "/a" would reject "/a".
         local is_narrow = reading.loose == SAME_SERVICE
         if is_narrow and has_same_snippet(route, r.route) then
-            return nil
+            local is_first_try = not reading.has_tried_own_snippet
+            reading.has_tried_own_snippet = true
+            return is_first_try and evades_location(r, reading.host, r.route, reading.path) and route
+        elseif is_narrow and evades_location(r, reading.host, route, reading.respelled_path) then
+            return route
         end
         local refused = route.steps and deps.filters.refuses({
             host = reading.host, route = route, path = is_narrow and reading.respelled_path or reading.path, captures = captures,
@@ -148,7 +159,9 @@ function _M.new(deps)
         local rule, err = router:rule(reading.host, reading.path)
         local loose_matches = NONE
         if find_loose_matches then
-            loose_matches = find_loose_matches(reading.host, reading.path, rule)
+            -- A rule that matches only this reading may lead to another Service, which says nothing about the pages of the request's.
+            local is_serving = rule and (rule == r.matched_rule or rule.route == r.route)
+            loose_matches = find_loose_matches(reading.host, reading.path, rule, is_serving)
         end
         if err or not loose_matches then
             return CANNOT_EXAMINE_REASON

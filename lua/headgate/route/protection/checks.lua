@@ -13,6 +13,8 @@ local CLOSED = { closed = true }
 -- Deny rules, such as a snippet's "location /admin { deny all; }", give a different result for each path. Passing them for one path proves
 -- nothing about another path, so they are not compared. A route with any deny rules just has this marker in its set.
 local HAS_DENY_RULES = "bans"
+-- A route blocks its path with a fixed response of one of these statuses. It forwards nothing, so no forwarded request has passed BLOCKED.
+local BLOCKED, BLOCKING_STATUSES = "blocked", { [401] = true, [403] = true, [404] = true }
 
 --- Serialize a value canonically. `ignored` is the set of fields that do not change who is admitted.
 local function serialize(value, ignored)
@@ -128,6 +130,9 @@ function _M.build(route)
     if (filters.redirect or NONE).hidesChecks then
         descriptions[#descriptions + 1] = "hidden by app-root"
     end
+    if BLOCKING_STATUSES[(filters.respond or NONE).status] then
+        descriptions[#descriptions + 1] = BLOCKED
+    end
     if #descriptions == 0 then
         return nil
     end
@@ -152,6 +157,10 @@ end
 --- Report whether a set has deny rules. includes() ignores them, so the caller must then evaluate them for the request's path.
 function _M.has_deny_rules(set)
     return set[HAS_DENY_RULES] == true
+end
+
+function _M.is_blocked(set)
+    return set[BLOCKED] == true
 end
 
 -- These filters restrict how a client may use a path, but not who may use it.

@@ -5,6 +5,7 @@
 --
 -- The router's indexes are case-sensitive. So we first respell the path in the letter case of the host's rules ("/ADMIN/x" becomes
 -- "/admin/x"), and then let the router match each spelling.
+local checks = require "headgate.route.protection.checks"
 local series_label = require "headgate.telemetry.series_label"
 local toggle_trailing_slash = require("headgate.http.text").toggle_trailing_slash
 
@@ -129,7 +130,8 @@ local function concerns_route(route, serving_route, guard)
         return is_same_service and (route.backend or route.backends) ~= nil
     end
     local may_be_same_service = route.unavailable == true and not service and serving_service ~= nil -- an invalid rule may name none
-    return guard ~= _M.SAME_SERVICE or is_same_service or may_be_same_service
+    local is_blocked = checks.is_blocked(checks.of(route)) -- it calls no Service, so the one that it may name says nothing
+    return guard ~= _M.SAME_SERVICE or is_same_service or may_be_same_service or is_blocked
         or share_a_service(route, service, serving_route, serving_service)
 end
 
@@ -144,8 +146,9 @@ function _M.concerns(route, serving_route, serving_rule, guard)
     return concerns_route(route, serving_route, guard)
 end
 
---- @treturn function find(host, path, strict_rule) returns a list of loose matches, or nil if a regex fails. A match has the fields `rule`
---   and `path`, which is spelled as in that rule. strict_rule is the rule that matches the path as the client sent it.
+--- @treturn function find(host, path, strict_rule, is_serving) returns a list of loose matches, or nil if a regex fails. A match has the
+--   fields `rule` and `path`, which is spelled as in that rule. strict_rule is the rule that matches the path as it is, and is_serving
+--   says whether that rule serves the request.
 function _M.new(router, guard)
     local re_find = ignoring_case(router.re_find)
     local caseless_router = router:with_regexes(re_find, ignoring_case(router.re_match))
@@ -181,7 +184,21 @@ function _M.new(router, guard)
         return not matches_original
     end
 
-    return function(host, path, strict_rule)
+    --- Report whether the serving rule spells out at least as much of the path as `rule` matches loosely. Their common owner has then said
+    -- that the two spellings are different pages. Only a prefix matches less than the whole path, and it never names a trailing slash.
+    local function names_spelling(host, path, serving_rule, rule, spelled)
+        local is_same_rule = rule == serving_rule or rule.route and rule.route == serving_rule.route -- its deny rules must still run
+        -- The rules of an Ingress host have no `namespace`. They cannot share a Service across namespaces, so concerns() skips those.
+        if is_same_rule or serving_rule.type == "regex" or serving_rule.namespace ~= rule.namespace then
+            return false
+        elseif serving_rule.type == "exact" then
+            return true
+        end
+        local matched_length = rule.type == "prefix" and router.prefix_length(host, rule, spelled) or #path
+        return router.prefix_length(host, serving_rule, path) >= matched_length
+    end
+
+    return function(host, path, strict_rule, is_serving)
         local matches = {}
         for _, path_variant in ipairs({ path, _M.toggled(path, guard) }) do
             for _, spelled in ipairs(spellings(host, path_variant)) do
@@ -190,7 +207,8 @@ function _M.new(router, guard)
                     return nil
                 end
                 local is_toggled = path_variant ~= path
-                if rule and (not is_toggled or matches_only_toggled(rule, path, strict_rule)) then
+                local is_loose_match = rule and (not is_toggled or matches_only_toggled(rule, path, strict_rule))
+                if is_loose_match and not (is_serving and names_spelling(host, path, strict_rule, rule, spelled)) then
                     matches[#matches + 1] = { rule = rule, path = spelled }
                 end
             end

@@ -1,7 +1,8 @@
 --- Decides cheaply whether a plain path needs the search for loosely matching rules (loose.lua), which would double the cost of a request.
 --
 -- Most rules are "regular": they are in lower case, and so a path can match them loosely only through its own capitals or final slash.
--- One more lookup without those then shows whether another route is involved. Paths that resemble an irregular rule are always searched.
+-- One more lookup without those then shows whether another route is involved. Paths that resemble an irregular rule, or a location
+-- of their route's snippet, are always searched.
 local checks = require "headgate.route.protection.checks"
 local look_up = require("headgate.ffi.span").look_up
 local SAME_SERVICE = require("headgate.route.protection.loose").SAME_SERVICE
@@ -147,6 +148,29 @@ local function union(a, b)
     return both
 end
 
+--- Report whether a location in a scope of a snippet may match the path loosely, although it does not match it as it is.
+local function resembles_location(scope, path, lower_path)
+    local locations = scope.locations or NONE
+    for i = 1, #locations do -- numeric, so that LuaJIT compiles the early exit
+        local location = locations[i]
+        local length, resembles = #location.path
+        if location.match == "~" then
+            resembles = lower_path ~= path or #path > 1 and path:byte(-1) == SLASH
+        elseif lower_path:sub(1, length) == lower(location.path) then
+            resembles = path:sub(1, length) ~= location.path or location.match == "=" and #path == length + 1
+        end
+        if resembles or location.locations and resembles_location(location, path, lower_path) then
+            return true
+        end
+    end
+    return false
+end
+
+local function resembles_snippet(snippet, path, lower_path)
+    local program = snippet.restricts and snippet.program
+    return program and (resembles_location(program.server, path, lower_path) or resembles_location(program.paths, path, lower_path))
+end
+
 --- @param guard true for the wide guard, or SAME_SERVICE
 function _M.new(router, guard)
     local self = {}
@@ -193,7 +217,10 @@ function _M.new(router, guard)
             return true
         end
         local lower_path = path:lower()
-        if segments ~= NONE and look_up(segments, first_segment(lower_path)) then
+        local snippet = route.steps and route.steps.rules
+        if snippet and resembles_snippet(snippet, path, lower_path) then
+            return true
+        elseif segments ~= NONE and look_up(segments, first_segment(lower_path)) then
             return true
         elseif lower_path ~= path and not leads_to(route, host, lower_path) then
             return true
