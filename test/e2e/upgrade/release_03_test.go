@@ -29,7 +29,9 @@ type policySample struct {
 	// recordedAt is a time shortly after the sample was written, when its cookie, JWT, quota and cached response were valid.
 	recordedAt    time.Time
 	hosts, routes int
-	gossipKeyID   string // identifies the key that is active in the stored keyring
+	// furtherRules counts the rules after the first in all routes of Gateway API. The guard against losses leaves them out.
+	furtherRules int
+	gossipKeyID  string // identifies the key that is active in the stored keyring
 	// sessionCookies maps the name of a file with the cookie of a sticky session to the URL that has set it.
 	sessionCookies map[string]string
 	hasLogout      bool
@@ -70,7 +72,7 @@ func (s policySample) newHost(t *testing.T) host {
 func (s policySample) checkServedWithoutManifests(t *testing.T) {
 	h := s.newHost(t)
 	h.start(t)
-	h.awaitOutput(t, fmt.Sprintf(`it listed %d routes`, s.routes), "status")
+	h.awaitOutput(t, fmt.Sprintf(`it listed %d routes`, s.routes-s.furtherRules), "status")
 	h.awaitOutput(t, fmt.Sprintf(`serves +%d host(name)?s`, s.hosts), "status")
 	s.checkServedBy(t, h)
 }

@@ -56,6 +56,10 @@ const release07 = "testdata/0.7"
 // beside a second host. The files that it did not write are links, except for run/proxy/upgrade-failure.json, which is a copy.
 const release10 = "testdata/1.0"
 
+// release11 holds the files of release 1.1. Its host took over release10 in the same way, and also served manifests/gateway-api.yaml, whose
+// route /new has set new-format-cookie.
+const release11 = "testdata/1.1"
+
 var (
 	sample04 = policySample{
 		dir: release04, recordedAt: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC), hosts: 16, routes: 21, gossipKeyID: "be0166d0",
@@ -76,10 +80,18 @@ var (
 		dir: release10, recordedAt: sample06.recordedAt, hosts: 18, routes: 24, gossipKeyID: sample06.gossipKeyID,
 		sessionCookies: sample05.sessionCookies, hasLogout: true,
 	}
+	sample11 = policySample{
+		dir: release11, recordedAt: sample06.recordedAt, hosts: 19, routes: 35, furtherRules: 8, gossipKeyID: sample06.gossipKeyID,
+		hasLogout: true,
+		sessionCookies: map[string]string{
+			"sticky-cookie": "http://sticky.example.com/", "session-cookie": "http://192.0.2.28:81/session",
+			"new-format-cookie": "http://192.0.2.28:81/new",
+		},
+	}
 )
 
 func forEachPolicySample(t *testing.T, check func(policySample, *testing.T)) {
-	for _, sample := range []policySample{sample03, sample04, sample05, sample06, sample07, sample10} {
+	for _, sample := range []policySample{sample03, sample04, sample05, sample06, sample07, sample10, sample11} {
 		t.Run(filepath.Base(sample.dir), func(t *testing.T) {
 			t.Parallel()
 			check(sample, t)
