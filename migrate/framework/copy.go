@@ -47,7 +47,7 @@ func (c *Conversion) copyGatewayAPI() {
 			c.owners[o] = c
 			g := &Gateway{Source: o, Namespace: o.Namespace, Name: o.Name, From: []Field{o.Field}, Annotations: map[string]string{}}
 			g.listenersBySet = map[*Object][]gatewayv1.Listener{}
-			o.Key("spec").Decode(&g.Spec)
+			servedSpec(o).Decode(&g.Spec)
 			dropCoreGroup(g.Spec.Listeners)
 			c.closeForParameters(g)
 			c.gateways = append(c.gateways, g)
@@ -60,7 +60,7 @@ func (c *Conversion) copyGatewayAPI() {
 			g.From = append(g.From, o.Field) // Findings about the ListenerSet also affect the Gateway.
 			o.Key("spec").MarkConverted()
 			var listeners []gatewayv1.Listener
-			o.Get("spec.listeners").Decode(&listeners)
+			servedSpec(o).Key("listeners").Decode(&listeners)
 			dropCoreGroup(listeners)
 			g.listenersBySet[o] = listeners
 		}
@@ -110,9 +110,8 @@ func (c *Conversion) findParent(child *Object, ref Field) (copied *Gateway, pare
 
 func (c *Conversion) copyRoute(o *Object) {
 	r := &Route{Source: o, Kind: o.Kind}
-	spec := o.Key("spec")
 	var otherParents, missingParents []Field
-	for _, f := range spec.Key("parentRefs").Items() {
+	for _, f := range o.Get("spec.parentRefs").Items() {
 		var ref gatewayv1.ParentReference
 		switch g, parent := c.findParent(o, f); {
 		case g != nil:
@@ -147,6 +146,7 @@ func (c *Conversion) copyRoute(o *Object) {
 		const noSecretNamespace, noSecretName = "", "" // The TLS Secret is unknown.
 		r.On = []Listener{HTTP(), HTTPS(noSecretNamespace, noSecretName)}
 	}
+	spec := servedSpec(o)
 	r.Hostnames = spec.Key("hostnames").Texts()
 	for _, f := range spec.Key("rules").Items() {
 		r.Rules = append(r.Rules, c.copyRule(r, f))

@@ -56,6 +56,9 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 		decodeWhatFits(manifest, &header)
 		return &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: header.Namespace, Name: header.Name}}}, guessedKind.Name
 	}
+	if guessedKind.Group == snapshot.GatewayGroup {
+		snapshot.FitTypes(manifest)
+	}
 	apiObject := guessedKind.New()
 	decodedJSON, strays := decodeWhatFits(manifest, apiObject)
 	if guessedKind.Name == backendTLSPolicyKind {
