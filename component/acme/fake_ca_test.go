@@ -141,8 +141,7 @@ func (e *testEnv) withLock(f func()) {
 }
 
 func (e *testEnv) advance(d time.Duration) {
-	time.Sleep(d) // on the clock of synctest
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (e *testEnv) ordersOf(name string) []time.Time {

@@ -205,7 +205,7 @@ func disjointPrefixes(all []netip.Prefix, serviceIP netip.Addr) []netip.Prefix {
 			sorted = append(sorted, p.Masked())
 		}
 	}
-	slices.SortFunc(sorted, func(a, b netip.Prefix) int { return cmp.Or(a.Addr().Compare(b.Addr()), a.Bits()-b.Bits()) })
+	slices.SortFunc(sorted, netip.Prefix.Compare)
 	// In this order, a prefix directly precedes the prefixes that it contains. So a comparison with the last kept prefix is enough.
 	for _, p := range sorted {
 		isContained := len(kept) > 0 && kept[len(kept)-1].Overlaps(p)

@@ -48,7 +48,8 @@ func parts() []part {
 		textFile("reach.json", collectFromAPI("/reach")),
 		textFile("clusters.json", collectClusters),
 		textFile("gateways.json", collectGateways),
-		textFile("goroutines.txt", collectGoroutines),
+		textFile("goroutines.txt", collectProfile("goroutine?debug=2")),
+		textFile("leaked-goroutines.txt", collectProfile("goroutineleak?debug=1")),
 		textFile("metrics.txt", collectMetrics),
 		textFile("vip.json", collectVIPStatus),
 		textFile("gossip.json", collectGossipStatus),
@@ -78,8 +79,10 @@ func collectPeers(ctx context.Context, bundler *collector) ([]byte, error) {
 	return indentedJSON(backends.FetchList(ctx, bundler.Config.RuntimeDir))
 }
 
-func collectGoroutines(ctx context.Context, bundler *collector) ([]byte, error) {
-	return admin.Send(ctx, bundler.Config.RuntimeDir, admin.Request{Path: "/debug/pprof/goroutine?debug=2"})
+func collectProfile(nameAndQuery string) collectFunc {
+	return func(ctx context.Context, bundler *collector) ([]byte, error) {
+		return admin.Send(ctx, bundler.Config.RuntimeDir, admin.Request{Path: "/debug/pprof/" + nameAndQuery})
+	}
 }
 
 func collectMetrics(ctx context.Context, bundler *collector) ([]byte, error) {

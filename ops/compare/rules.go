@@ -104,10 +104,8 @@ func (p *Plan) addRule(r rule) {
 
 // headgate logs the port's number even if the Ingress uses its name, so the port cannot be compared.
 func withoutPort(upstream string) string {
-	if slash := strings.LastIndexByte(upstream, '/'); slash >= 0 {
-		return upstream[:slash]
-	}
-	return upstream
+	service, _, _ := strings.CutLast(upstream, "/")
+	return service
 }
 
 func (p *Plan) addIngress(ingress *snapshot.Ingress) {

@@ -237,11 +237,10 @@ func (r *Report) addFindings(files []File, problems []problem.Problem) {
 		fileIndex[f.Name] = i
 	}
 	for _, p := range problems {
-		colon := strings.LastIndexByte(p.Object.Origin, ':')
-		if colon < 0 { // not from a file: a placeholder, or an object that only the configuration names
+		fileName, lineText, isFromFile := strings.CutLast(p.Object.Origin, ":")
+		if !isFromFile { // a placeholder, or an object that only the configuration names
 			continue
 		}
-		fileName, lineText := p.Object.Origin[:colon], p.Object.Origin[colon+1:]
 		file := files[fileIndex[fileName]]
 		objectLine, _ := strconv.Atoi(lineText) // the parser always writes a valid number
 		if _, indexed := fieldLinesByFile[file.Name]; !indexed {

@@ -616,8 +616,7 @@ func (e *loopTestEnv) settle() {
 }
 
 func (e *loopTestEnv) wait(d time.Duration) {
-	time.Sleep(d) // simulated time
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (e *loopTestEnv) changeNginx(f func(*fakeNginx)) {

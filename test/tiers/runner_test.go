@@ -134,7 +134,7 @@ func runSamplePackage(t *testing.T, cache, source string, sample job) string {
 	if err := os.Mkdir(filepath.Join(r.root, "sample"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string]string{"go.mod": "module example\ngo 1.26\n", "sample/a_test.go": samplePreamble + source} {
+	for name, text := range map[string]string{"go.mod": "module example\ngo 1.27\n", "sample/a_test.go": samplePreamble + source} {
 		if err := os.WriteFile(filepath.Join(r.root, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -113,8 +113,7 @@ func (s *simulation) othersThan(h *simulatedHost) []*simulatedHost {
 // run opens 200 connections a second.
 func (s *simulation) run(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); {
-		time.Sleep(simulationTick) // advances the fake clock
-		synctest.Wait()
+		synctest.Sleep(simulationTick)
 		s.connect()
 		s.connect()
 		for _, c := range s.open {
@@ -372,8 +371,7 @@ func (s *simulation) move(to *simulatedHost) {
 
 func (s *simulation) checkTables() {
 	s.t.Helper()
-	time.Sleep(2 * blindSpot) // the latest events arrive
-	synctest.Wait()
+	synctest.Sleep(2 * blindSpot) // the latest events arrive
 	for _, h := range s.hosts {
 		for _, c := range s.open {
 			if f, _ := h.table.Find(c.Key); !c.mayBreak && (idOf(f) != idOf(c.Flow) || !f.IsOpen()) {

@@ -125,8 +125,7 @@ func (g *group) start(name string, requested *forward.Direct) *host {
 }
 
 func advanceTime(d time.Duration) {
-	time.Sleep(d) // takes no real time
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func dsrTo(node netip.Addr) *forward.Direct {

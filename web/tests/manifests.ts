@@ -1,5 +1,5 @@
 import { execFileSync } from "node:child_process";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempDisposableSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -71,21 +71,18 @@ commonName = supplied
 
 /** Issues a certificate with a lifetime of at least 90 days, which ends in `days`. Of OpenSSL's commands, only `ca` can backdate one. */
 function issue(host: string, days: number, issuer: string) {
-  const cwd = mkdtempSync(join(tmpdir(), "certificate-"));
+  using folder = mkdtempDisposableSync(join(tmpdir(), "certificate-"));
+  const cwd = folder.path;
   const openssl = (words: string, ...more: string[]) =>
     execFileSync("openssl", [...words.split(" "), ...more], { cwd, encoding: "utf8", stdio: "pipe" });
   const inDays = (n: number) => new Date(Date.now() + n * 86_400_000).toISOString().replace(/[-:T]|\.\d+/g, "");
-  try {
-    writeFileSync(join(cwd, "ca.conf"), selfSigningCA);
-    writeFileSync(join(cwd, "index"), "");
-    const newKey = "req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out request";
-    openssl(`${newKey} -addext subjectAltName=DNS:${host}`, "-subj", `/CN=${issuer}`);
-    const validity = `-startdate ${inDays(Math.min(0, days - 90))} -enddate ${inDays(days)}`;
-    const certificate = openssl(`ca -batch -config ca.conf -selfsign -keyfile key -in request -notext ${validity}`);
-    return { certificate, key: readFileSync(join(cwd, "key"), "utf8") };
-  } finally {
-    rmSync(cwd, { recursive: true });
-  }
+  writeFileSync(join(cwd, "ca.conf"), selfSigningCA);
+  writeFileSync(join(cwd, "index"), "");
+  const newKey = "req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out request";
+  openssl(`${newKey} -addext subjectAltName=DNS:${host}`, "-subj", `/CN=${issuer}`);
+  const validity = `-startdate ${inDays(Math.min(0, days - 90))} -enddate ${inDays(days)}`;
+  const certificate = openssl(`ca -batch -config ca.conf -selfsign -keyfile key -in request -notext ${validity}`);
+  return { certificate, key: readFileSync(join(cwd, "key"), "utf8") };
 }
 
 export function secret(name: string, days: number, issuer = "Example CA") {

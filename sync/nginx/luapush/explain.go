@@ -260,9 +260,7 @@ func (r *ProbeResult) parseHeaders(h http.Header) error {
 	}
 	// The target may contain spaces, so look for the protocol version from the end.
 	method, target, _ := strings.Cut(sent.Request, " ")
-	if end := strings.LastIndex(target, " HTTP/"); end >= 0 {
-		target = target[:end]
-	}
+	target, _, _ = strings.CutLast(target, " HTTP/")
 	r.Sent = &BackendRequest{Method: method, URI: target, Host: sent.Host}
 	return nil
 }

@@ -142,21 +142,13 @@ func parseTestOutput(output, path string) *ConfError {
 		confErr.Message = matches[fatalIndex][messageGroup]
 	}
 	// The message usually ends with " in PATH:LINE".
-	before, line, found := cutLast(confErr.Message, " in "+path+":")
+	before, line, found := strings.CutLast(confErr.Message, " in "+path+":")
 	if n, err := strconv.Atoi(line); found && err == nil && n >= 0 {
 		confErr.Message = before
 		confErr.Line = n
 	}
 	confErr.Message = cmp.Or(confErr.Message, "no reason given")
 	return confErr
-}
-
-func cutLast(s, sep string) (before, after string, found bool) {
-	i := strings.LastIndex(s, sep)
-	if i < 0 {
-		return s, "", false
-	}
-	return s[:i], s[i+len(sep):], true
 }
 
 func (p *Proxy) installCandidate() error {

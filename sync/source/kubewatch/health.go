@@ -199,8 +199,8 @@ func (h *healthMonitor) describeError(err error) string {
 	text := err.Error()
 	// Cut off the request's URL, so that the message stays the same from one attempt to the next.
 	const endOfURL = readyPath + `": `
-	if i := strings.LastIndex(text, endOfURL); i >= 0 {
-		text = text[i+len(endOfURL):]
+	if _, cause, found := strings.CutLast(text, endOfURL); found {
+		return cause
 	}
 	return text
 }

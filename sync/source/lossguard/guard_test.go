@@ -113,8 +113,7 @@ func expectSignalAndRoutes(t *testing.T, guard *Guard, want int) {
 }
 
 func advanceClock(d time.Duration) {
-	time.Sleep(d) // Under synctest, this takes no real time.
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // 30 of 40 apps vanish during a connection fault. After 30 s without faults, the guard must request one relist, which confirms the loss.
