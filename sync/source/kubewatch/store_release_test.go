@@ -1,6 +1,7 @@
 package kubewatch
 
 import (
+	"bytes"
 	"log/slog"
 	"os"
 	"slices"
@@ -36,6 +37,28 @@ func TestFilesOfReleasesLoseNoField(t *testing.T) {
 			samples.Decode[storedKind](t, samples.File(t, stateDir+"gateway-api/"+kind.Name()))
 		}
 	})
+}
+
+// The samples have routes with sessions, and a listener with a filter.
+func TestObjectsOfRelease11AreStoredWithTheSameBytes(t *testing.T) {
+	const server = "https://127.0.0.1:6443"
+	sample := &store{dir: samples.Release("1.1").HostPath(t, "gateway-api"), log: slog.New(slog.DiscardHandler)}
+	objects := sample.load(server, func(string) bool { return true }).objects
+	rewritten := &store{dir: t.TempDir()}
+	for _, name := range []string{"Gateway", "HTTPRoute", "GRPCRoute"} {
+		kind, _ := snapshot.KindNamed(name)
+		if err := rewritten.write(kind, server, objects); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := samples.File(t, rewritten.path(kind)), samples.File(t, sample.path(kind)); !bytes.Equal(got, want) {
+			t.Errorf("%s: got %s, want %s", name, got, want)
+		}
+	}
+	for i, want := range []string{"basket", "X-Basket"} {
+		if got := snapshot.SessionName(objects.HTTPRoutes[0].Spec.Rules[i].SessionPersistence); got != want {
+			t.Errorf("the session of rule %d is named %q, want %q", i, got, want)
+		}
+	}
 }
 
 // checkStoreOfRelease loads the sample files of a release. Each kind must count as completely loaded, and must have at least one object

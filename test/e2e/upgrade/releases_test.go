@@ -57,7 +57,7 @@ const release07 = "testdata/0.7"
 const release10 = "testdata/1.0"
 
 // release11 holds the files of release 1.1. Its host took over release10 in the same way, and also served manifests/gateway-api.yaml, whose
-// route /new has set new-format-cookie.
+// route /new has set new-format-cookie. The folder gateway-api is from a host that read a real API server.
 const release11 = "testdata/1.1"
 
 var (

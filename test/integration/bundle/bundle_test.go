@@ -117,9 +117,8 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 		"state.json": `"key": "sha256:`, "status.json": `"ready": true`, "problems.json": "[", "nginx.conf": "worker_connections 256",
 		"config.txt": "proxy.mode = \"managed\"", "metrics.txt": "headgate_", "peers.json": "shop/web", "doctor.json": `"verdict"`,
 		"applied.json": `"pointers"`, "goroutines.txt": "goroutine ", "files.txt": "state.log", "network.txt": "== routes",
-		"leaked-goroutines.txt": "goroutineleak profile: total 0",
-		"reload.json":           `"reload": []`,
-		"version.json":          `"schema"`, "host.txt": "MemTotal", "error.log": "GET /cart HTTP", "manifest.json": `"vip.json": "no VIP process answers`,
+		"reload.json": `"reload": []`, "leaked-goroutines.txt": "goroutineleak profile: total 0",
+		"version.json": `"schema"`, "host.txt": "MemTotal", "error.log": "GET /cart HTTP", "manifest.json": `"vip.json": "no VIP process answers`,
 	} {
 		if !strings.Contains(files[name], want) {
 			t.Errorf("%s does not hold %q:\n%.1500s", name, want, files[name])
