@@ -72,6 +72,8 @@ type parsed struct {
 	drafts  []*draft
 	faults  []snapshot.Fault
 	ignored kindCount
+	// wasEmptied is set if the objects are left over from before the file became empty.
+	wasEmptied bool
 }
 
 // fileStamp is the metadata by which a change of a file is detected. It includes the ctime, which touch(1) cannot set back.
@@ -260,9 +262,12 @@ func (f *folder) applyContent(name string, state *file, read fileContent, now ti
 		state.parsed = f.lastGoodStore.restore(path, f.origin(name))
 	}
 	// A failed command leaves its output file empty. Without the file's protected paths, a broader public path would get their requests.
+	// But a generated file is also empty once its last user is revoked. A syntax error has the right effect in both cases.
 	if isEmpty && len(state.objects)+len(state.drafts) > 0 {
-		state.faults = []snapshot.Fault{{Origin: f.origin(name), KeepsLastGood: true,
-			Message: "the file has become empty, so its last good version is still served: write it again, or delete it to remove its objects"}}
+		result.hasSyntaxError = true
+		state.parsed = result.mergeWith(state.parsed)
+		state.wasEmptied = true
+		state.faults = []snapshot.Fault{{Origin: f.origin(name), KeepsLastGood: true, Message: emptiedMessage}}
 		return
 	}
 	if mayBeIncomplete {
@@ -272,7 +277,11 @@ func (f *folder) applyContent(name string, state *file, read fileContent, now ti
 	f.lastGoodStore.enqueue(path, result)
 }
 
-var commentedOutKind = lazyregexp.New(`(?m)^[ \t]*#[ \t#-]*kind:`)
+const emptiedMessage = "the file has become empty, so its last good version is still served, but its credentials, policies and grants " +
+	"admit nobody: write it again, or delete it to remove its objects"
+
+// commentedOutKind matches the field in block style, in flow style and in JSON.
+var commentedOutKind = lazyregexp.New(`(?m)^[ \t]*#[ \t#-]*(?:\{(?:.*,)?[ \t]*)?"?kind"?:`)
 
 // hasCommentedOutObject distinguishes objects that somebody has turned off on purpose from the mere header of a generated file.
 func hasCommentedOutObject(content []byte) bool {

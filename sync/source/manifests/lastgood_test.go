@@ -129,8 +129,8 @@ func TestAnUnknownKindKeepsOnlyTheObjectOfItsName(t *testing.T) {
 }
 
 func emptiedFault(file string) string {
-	return "fault " + file + ": the file has become empty, so its last good version is still served: " +
-		"write it again, or delete it to remove its objects"
+	return "fault " + file + ": the file has become empty, so its last good version is still served, but its credentials, policies and " +
+		"grants admit nobody: write it again, or delete it to remove its objects"
 }
 
 func TestAnEmptiedFileKeepsItsObjects(t *testing.T) {
@@ -157,11 +157,21 @@ func TestAnEmptiedFileKeepsItsObjects(t *testing.T) {
 }
 
 func TestCommentingOutAllObjectsRemovesThem(t *testing.T) {
-	env := newTestEnv(t, Config{})
-	env.write("site.yaml", ingress("a", "a.test"))
-	env.scan()
-	env.write("site.yaml", "# "+strings.ReplaceAll(ingress("a", "a.test"), "\n", "\n# "))
-	expectSnapshot(t, env.scan())
-	env.write("site.yaml", "")
-	expectSnapshot(t, env.scan())
+	for _, object := range []string{
+		ingress("a", "a.test"),
+		"{apiVersion: v1, kind: Secret, metadata: {name: web}}",
+		"{kind: Secret, apiVersion: v1, metadata: {name: web}}",
+		`{"apiVersion":"v1","kind":"Secret","metadata":{"name":"web"}}`,
+		"{\n  \"apiVersion\": \"v1\",\n  \"kind\": \"Secret\",\n  \"metadata\": {\"name\": \"web\"}\n}",
+	} {
+		env := newTestEnv(t, Config{})
+		env.write("site.yaml", object)
+		if s := env.scan(); len(s.Ingresses)+len(s.Secrets) != 1 {
+			t.Fatalf("%s is not read: %v", object, s.Faults)
+		}
+		env.write("site.yaml", "# "+strings.ReplaceAll(object, "\n", "\n# "))
+		expectSnapshot(t, env.scan())
+		env.write("site.yaml", "")
+		expectSnapshot(t, env.scan())
+	}
 }

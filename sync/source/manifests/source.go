@@ -327,7 +327,8 @@ func (s *Source) scan(now time.Time) {
 }
 
 // If an object is defined twice, the first definition by folder and file name is served. The second is treated like an invalid edit of the
-// first: it becomes a draft, so that any access control that it adds fails closed.
+// first: it becomes a draft, so that any access control that it adds fails closed. Emptied files come last, because their objects may have
+// moved to another file.
 func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 	next := &snapshot.Snapshot{}
 	definedAt := map[objectID]string{} // the file and line of each object
@@ -344,6 +345,7 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 	}
 	var ignored kindCount
 	drafts := draftSet{}
+	var emptiedFiles []*file
 	for _, f := range s.folders {
 		if f.fault != nil {
 			next.Faults = append(next.Faults, *f.fault)
@@ -355,6 +357,10 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 				next.Faults = append(next.Faults, *manifestFile.writeWarning)
 			}
 			ignored.add(manifestFile.ignored)
+			if manifestFile.wasEmptied {
+				emptiedFiles = append(emptiedFiles, manifestFile)
+				continue
+			}
 			for _, d := range manifestFile.drafts {
 				drafts.add(d)
 			}
@@ -365,6 +371,22 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 					drafts.add(o.asDraftOf(firstDefinition))
 					continue
 				}
+				add(o)
+			}
+		}
+	}
+	// The other definition may also be a forgotten duplicate. So where the two differ, the emptied file's access control still fails closed.
+	for _, emptied := range emptiedFiles {
+		for _, d := range emptied.drafts {
+			if moved := byKind[d.id.kind][d.id.key]; moved != nil {
+				d = d.asDraftOf(moved)
+			}
+			drafts.add(d)
+		}
+		for _, o := range emptied.objects {
+			if moved := byKind[o.id.kind][o.id.key]; moved != nil {
+				drafts.add(o.asDraftOf(moved))
+			} else {
 				add(o)
 			}
 		}
