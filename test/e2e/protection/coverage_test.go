@@ -81,7 +81,7 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 func checkCoverage(t *testing.T, coverage tally) {
 	t.Helper()
 	wanted := []string{"delegate refuses", "arrivals at " + roleAuthServer, "arrivals at " + roleErrorPage}
-	wanted = append(wanted, "a route that is wider than its listener refuses", hiddenCheckRefuses)
+	wanted = append(wanted, "a route that is wider than its listener refuses", hiddenCheckRefuses, fixedRefusal.name+" refuses")
 	for _, f := range where(worldFilters, func(f *filter) bool { return f.admits != nil }) {
 		wanted = append(wanted, f.name+" refuses")
 	}

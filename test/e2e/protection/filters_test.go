@@ -67,6 +67,13 @@ var (
 		name: "permanent-redirect", appliesTo: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never,
 		isBan: true, canBeFocus: true,
 	}
+	// Like a redirect, a fixed response has no say in conflicts. But it blocks its path in every reading.
+	fixedRefusal = &filter{
+		name: "fixed 403", appliesTo: []kind{ingress, httpRoute}, annotations: pairs("headgate.io/policies", "$NAME-blocked"), admits: never,
+		isBan: true, chosenOften: true, weak: true,
+		policyManifest: "{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {namespace: $NAMESPACE, name: $NAME-blocked}, " +
+			"spec: {respond: {status: 403}}}",
+	}
 	// missingGrant models a backend in another namespace that no ReferenceGrant allows.
 	missingGrant = &filter{name: "ReferenceGrant", admits: never}
 

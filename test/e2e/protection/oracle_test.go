@@ -20,6 +20,8 @@ type check struct {
 	isHidden     bool    // its rule has lost the request to a more specific hostname
 }
 
+func (c check) onlyResponds() bool { return c.filter == redirect || c.filter == fixedRefusal }
+
 func (c check) String() string {
 	if c.configuredBy == nil {
 		return fmt.Sprintf("%q of the configuration", c.name)
@@ -192,7 +194,7 @@ func (s scene) servedByOptedOutIngress(missed check, req request, path string, a
 // Suppose that another object is invalid, and that its last good version has the same path. The gateway may let that version win over the
 // redirect, and so send the request to that version's Service.
 func (s scene) redirectLostToOldVersion(missed check, a arrival) bool {
-	if missed.filter != redirect {
+	if !missed.onlyResponds() {
 		return false
 	}
 	leadsToService := func(earlier *object) bool {
@@ -238,11 +240,11 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 	return refusedBy
 }
 
-// ownAccessChecks returns those checks of a rule that its own object configures. A redirect or a missing ReferenceGrant is no access
-// control, so they are left out. Client certificates count only over HTTPS.
+// ownAccessChecks returns those checks of a rule that its own object configures. A redirect, a fixed response or a missing
+// ReferenceGrant is no access control, so they are left out. Client certificates count only over HTTPS.
 func (s scene) ownAccessChecks(candidate choice, req request) []check {
 	return where(s.checksOn(candidate, req), func(applied check) bool {
-		if applied.configuredBy != candidate.object || applied.filter == redirect || applied.filter == missingGrant {
+		if applied.configuredBy != candidate.object || applied.onlyResponds() || applied.filter == missingGrant {
 			return false
 		}
 		return applied.filter != clientCertAuth || req.port == httpsPort

@@ -13,6 +13,7 @@
 //
 //	first seed of the range        generates
 //	0                              worlds that mix all access checks
+//	firstBlockingSeed (½ billion)  the same, and many routes are blocked with a fixed response
 //	firstFocusedSeed (1 billion)   worlds that concentrate on one access check
 //	firstPolicySeed  (2 billion)   worlds with EdgePolicies
 //	firstSiteSeed    (3 billion)   sites
@@ -67,6 +68,8 @@ type plan struct {
 // are not served.
 const firstFocusedSeed = 1_000_000_000
 
+const firstBlockingSeed = firstFocusedSeed / 2
+
 func isFocused(seed uint64) bool { return seed >= firstFocusedSeed && seed < firstPolicySeed }
 
 var (
@@ -80,6 +83,7 @@ var (
 		{source: sourceFolder, seed: 1, scenarioCount: 96},
 		{source: sourceFolder, seed: 10, scenarioCount: 48},
 		{source: sourceFolder, seed: 37, scenarioCount: 24}, // also a quick plan, but the coverage needs its globalAuth
+		{source: sourceFolder, seed: firstBlockingSeed, scenarioCount: 32},
 		{source: sourceFolder, seed: firstFocusedSeed + 2433, scenarioCount: 16},
 		{source: sourceFolder, seed: firstPolicySeed, scenarioCount: 4*len(policyBlocks) + delegatingWorlds},
 		{source: sourceFolder, seed: firstSiteSeed, scenarioCount: 40},

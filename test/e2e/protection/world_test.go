@@ -112,6 +112,9 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 		w.focus = focusCandidates[number%len(focusCandidates)]
 		w.routeKinds = w.focus.appliesTo
 	}
+	if seed >= firstBlockingSeed && seed < firstFocusedSeed {
+		w.policyFilters = slices.Repeat([]*filter{fixedRefusal}, 4)
+	}
 	if seed >= firstPolicySeed {
 		// The world's number selects its block.
 		blockIndex := (number / len(kindMixes)) % len(policyBlocks)
