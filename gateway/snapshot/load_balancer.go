@@ -58,6 +58,7 @@ type LoadBalancer struct {
 	Labels           map[string]string `json:"Labels"`
 	Annotations      map[string]string `json:"Annotations"`
 	Status           AddressStatus     `json:"Status"`
+	HasExternalIPs   bool              `json:"HasExternalIPs,omitempty"`
 }
 
 // AddressStatus holds the addresses in the status of a Service or Gateway.
@@ -101,9 +102,10 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 		SourceRanges:     slices.Clone(in.Spec.LoadBalancerSourceRanges),
 		DualStack:        policy != "" && policy != corev1.IPFamilyPolicySingleStack,
 		RequireDualStack: policy == corev1.IPFamilyPolicyRequireDualStack,
+		HasExternalIPs:   len(in.Spec.ExternalIPs) > 0,
 		Labels:           maps.Clone(in.Labels), Annotations: maps.Clone(in.Annotations),
 	}
-	maps.DeleteFunc(out.Annotations, func(name, _ string) bool { return name != SourceRangesAnnotation && !BelongsToOtherLoadBalancer(name) })
+	maps.DeleteFunc(out.Annotations, func(name, value string) bool { return !concernsLoadBalancer(name, value) })
 	for _, entry := range in.Status.LoadBalancer.Ingress {
 		address, err := netip.ParseAddr(entry.IP)
 		if err != nil {

@@ -176,11 +176,11 @@ func (e *explainer) describeStream(stream *model.Stream, service *services.Servi
 // e.Outcome is Failure on entry.
 func (e *explainer) decideStreamOutcome(stream *model.Stream, service *services.Service) {
 	e.Why = service.Reason
-	allowedClients := model.NewIPAllowList(stream.Sources, nil) // a stream has no deny list
+	allowedClients := model.NewIPAllowList(stream.Sources, nil) // a deny list is already subtracted
 	switch {
 	case !allowedClients.Contains(e.input.client):
 		e.Reason = ClientRefused
-		e.Why = fmt.Sprintf("the client %s is in none of the source ranges", e.input.client)
+		e.Why = fmt.Sprintf("the source ranges do not admit the client %s", e.input.client)
 		if e.input.clientOmitted {
 			e.addHint("name the address of a client with --client")
 		}

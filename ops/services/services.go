@@ -265,6 +265,14 @@ func Targets(stream *model.Stream) []string {
 	return lines
 }
 
+// describeClients names the denied ranges if they are fewer, because one denied address leaves 32 ranges to admit.
+func describeClients(admitted []netip.Prefix) string {
+	if denied := model.NewIPAllowList(nil, admitted).Prefixes(); len(denied) > 0 && len(denied) < len(admitted) {
+		return fmt.Sprintf("all clients except %v", denied)
+	}
+	return fmt.Sprintf("only clients in %v", admitted)
+}
+
 // Features describes the options that are enabled for a stream, such as "passes TLS through".
 func Features(stream *model.Stream) []string {
 	var list []string
@@ -272,7 +280,7 @@ func Features(stream *model.Stream) []string {
 		on   bool
 		text string
 	}{
-		{stream.Sources != nil, fmt.Sprintf("only clients in %v", stream.Sources)},
+		{stream.Sources != nil, describeClients(stream.Sources)},
 		{stream.Listener != "", "on the listener " + string(stream.Listener)},
 		{stream.ServerName != "" && len(stream.Certificates) == 0, "passes TLS through"},
 		{len(stream.Certificates) > 0, fmt.Sprintf("terminates TLS with the Secrets %v", stream.Certificates)},

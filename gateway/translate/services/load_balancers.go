@@ -88,11 +88,12 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 	requestedIPs := c.Addresses.Wanted
 	families := familiesOf(s, requestedIPs)
 	c.Addresses.Families = dropOptionalFamily(families, lb, requestedIPs)
-	readSourceRanges(c, lb)
+	readAllowedClients(c, lb)
+	warnAboutIgnoredExposure(c, lb)
 	// The author of a draft may have meant to remove a client, so allow only the clients that both versions allow.
 	if draft, has := s.Draft.(*snapshot.Service); has && draft.LoadBalancer != nil {
 		draftClaim := &claim.Claim{Kind: Kind, Meta: &s.Meta}
-		readSourceRanges(draftClaim, draft.LoadBalancer)
+		readAllowedClients(draftClaim, draft.LoadBalancer)
 		c.IPAllowList = c.IPAllowList.Intersect(draftClaim.IPAllowList)
 	}
 	for i, port := range s.Ports {
@@ -195,28 +196,4 @@ func findAddressAnnotation(s *snapshot.Service, name string) (string, string) {
 		}
 	}
 	return "", ""
-}
-
-func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
-	field := "spec.loadBalancerSourceRanges"
-	texts := lb.SourceRanges
-	if list := strings.TrimSpace(lb.Annotations[snapshot.SourceRangesAnnotation]); len(texts) == 0 && list != "" {
-		field = annotations.Field(snapshot.SourceRangesAnnotation)
-		texts = strings.Split(list, ",")
-	}
-	if len(texts) == 0 {
-		return
-	}
-	allowed := []netip.Prefix{} // must not be nil: an empty list allows no client, but nil would allow all
-	reported := false
-	for _, text := range texts {
-		if p, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
-			allowed = append(allowed, p)
-		} else if !reported {
-			reported = true
-			c.Problems = append(c.Problems, c.Problem(field, problem.InvalidSourceRange,
-				problem.Quote(text)+" is not a CIDR; write one such as 192.0.2.0/24; until then only clients in the valid ranges may connect"))
-		}
-	}
-	c.IPAllowList = model.NewIPAllowList(allowed, nil)
 }
