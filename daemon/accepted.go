@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 	"sync"
 
 	"headgate/config"
@@ -72,6 +74,7 @@ type fileValidation struct {
 	errText string // why the file is invalid, or ""
 	// onlyReloadFailed is set if the file is valid by itself, but the running proxy has refused the change.
 	onlyReloadFailed bool
+	missingPolicies  []string // the EdgePolicies whose absence has caused that refusal, as namespace/name
 }
 
 // The result only serves to detect changes, and a file that becomes unreadable must count as changed too.
@@ -96,14 +99,28 @@ func (rl *reloader) configFileError() (errText string, onlyReloadFailed bool) {
 		_, err := rl.loadNext()
 		rl.recordValidationLocked(content, err)
 	}
+	// The reload is not repeated automatically, because it would also publish include files that were edited in the meantime.
+	if missing := rl.validation.missingPolicies; len(missing) > 0 && rl.policiesExist(missing) {
+		return "policies: EdgePolicy " + strings.Join(missing, " and ") +
+			" was missing, and exists now. The routes stay open without it until you run 'headgate reload' again", true
+	}
 	return rl.validation.errText, rl.validation.onlyReloadFailed
 }
 
-func (rl *reloader) recordRefusedReload(refusal error) {
+func (rl *reloader) policiesExist(names []string) bool {
+	missing := slices.Clone(names)
+	for _, policy := range rl.syncer.newestObjects().EdgePolicies {
+		missing = slices.DeleteFunc(missing, func(name string) bool { return name == policy.Key.String() })
+	}
+	return len(missing) == 0
+}
+
+func (rl *reloader) recordRefusedReload(refusal error, missingPolicies ...string) {
 	rl.validation.mu.Lock()
 	defer rl.validation.mu.Unlock()
 	rl.storeValidationLocked(rl.fileContentOrError(), config.Explain(refusal))
 	rl.validation.onlyReloadFailed = true
+	rl.validation.missingPolicies = missingPolicies
 }
 
 func (rl *reloader) recordValidation(validationErr error) {
@@ -130,4 +147,5 @@ func (rl *reloader) storeValidationLocked(content []byte, errText string) {
 	rl.validation.content = content
 	rl.validation.errText = errText
 	rl.validation.onlyReloadFailed = false
+	rl.validation.missingPolicies = nil
 }

@@ -97,7 +97,7 @@ func (rl *reloader) Reload(ctx context.Context, in reloadInput) (admin.Reconfigu
 	if len(report.MissingPolicies) > 0 && !in.Force {
 		err := missingPolicyError(report)
 		rl.env.log.Warn("the configuration is not reloaded", "err", err)
-		rl.recordRefusedReload(err)
+		rl.recordRefusedReload(err, report.MissingPolicies...)
 		return admin.Reconfiguration{}, err
 	}
 	takeReloadableKeys := func(currentYAML config.Config) config.Config { return configAfterReload(currentYAML, next) }
