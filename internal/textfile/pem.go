@@ -25,7 +25,7 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 	}
 	// UTF-8 that was appended to a file in UTF-16 decodes to other characters, which would be skipped as text between blocks.
 	if bytes.Contains(data, []byte("-----BEGIN ")) && bytes.IndexByte(bytes.TrimRight(data, "\x00"), 0) >= 0 {
-		return nil, &Error{lineAt(text, len(text)), "it mixes UTF-16 and UTF-8: save each part as UTF-8 before you join them"}
+		return nil, &Error{lineAt(text, len(text)), mixesEncodings}
 	}
 	var blocks []*pem.Block
 	var openBlock []byte                   // nil between blocks

@@ -33,7 +33,7 @@ var bomAtLineStart = lazyregexp.New(`(?m)^([ \t]*)\x{FEFF}+`)
 // Decode returns text with LF line endings, and without BOMs at the start of lines, where `cat a b` leaves them. It converts UTF-16 to
 // UTF-8 if a BOM announces it. Other bytes stay unchanged, such as those of Latin-1.
 //
-// If the result has a NUL byte, Decode returns an *Error together with it.
+// If the result has a NUL byte, or if UTF-8 was appended to UTF-16, Decode returns an *Error together with it.
 func Decode(data []byte) ([]byte, error) {
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
 	if err != nil {
@@ -48,7 +48,19 @@ func Decode(data []byte) ([]byte, error) {
 	if offset := bytes.IndexByte(text, 0); offset >= 0 {
 		return text, &Error{lineAt(text, offset), "it " + HasZeroBytes}
 	}
+	isUTF16 := bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff"))
+	if isUTF16 && endsInASCII.Match(data[max(0, len(data)-asciiEndBytes):]) {
+		return text, &Error{lineAt(text, len(text)), mixesEncodings}
+	}
 	return text, nil
 }
+
+const mixesEncodings = "it mixes UTF-16 and UTF-8: save each part as UTF-8 before you join them"
+
+// endsInASCII matches what `echo >>` leaves at the end of a file. In UTF-16, these bytes would be Chinese characters without a final line
+// break, and the last of them would have to contain the byte of a line feed.
+var endsInASCII = lazyregexp.New(`^[\r\n -~]{5}\n$`)
+
+const asciiEndBytes = 6
 
 func lineAt(text []byte, offset int) int { return 1 + bytes.Count(text[:offset], []byte("\n")) }

@@ -57,6 +57,25 @@ func TestDecodeNamesTheCausesOfZeroBytes(t *testing.T) {
 	}
 }
 
+func TestDecodeNamesMixedEncodings(t *testing.T) {
+	for _, order := range []binary.AppendByteOrder{binary.LittleEndian, binary.BigEndian} {
+		// After a comment without a line break, the appended text would silently become a part of that comment.
+		for _, first := range []string{"a: b\r\n", "a: b\r\n#end"} {
+			for _, appended := range []string{"\nblock: {}\n", "block: {}\n\n\n", "c: def\r\n"} {
+				data := encodeUTF16(order, BOM+first) + appended
+				if _, err := Decode([]byte(data)); err == nil || !strings.Contains(err.Error(), "it mixes UTF-16 and UTF-8") {
+					t.Errorf("%q: got %v", data, err)
+				}
+			}
+		}
+		for _, text := range []string{"a: b # 中文测试", "a: b # 中文测试\n"} {
+			if got, err := Decode([]byte(encodeUTF16(order, BOM+text))); err != nil || string(got) != text {
+				t.Errorf("%q: got %q, %v", text, got, err)
+			}
+		}
+	}
+}
+
 // For a single character, the block has four lines.
 func pemBlock(content string) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: bytes.Repeat([]byte(content), 60)}))
