@@ -35,8 +35,8 @@ type Upstreams struct {
 	ReadTimeout Duration `mapstructure:"readTimeout" default:"60s" range:"1ms–576h"`
 
 	// Reject pod responses that nginx would forward without HTTP framing. An unexpected status below 200 becomes 502, and a response
-	// that is not HTTP closes the connection. Without this key, the check is on if useForwardedHeaders and trustedProxies are set,
-	// because a proxy in front may share its connections among clients. It uses about 2 % more CPU.
+	// that is not HTTP closes the connection. Without this key, the check is on if trustedProxies is set with useForwardedHeaders or
+	// headers.realIP, because a proxy in front may share its connections among clients. It uses about 2 % more CPU.
 	StrictAnswers bool `mapstructure:"strictAnswers"`
 
 	// When a request is sent to another endpoint (proxy-next-upstream); off means never.

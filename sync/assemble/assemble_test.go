@@ -314,6 +314,14 @@ func TestUpstreamDefaults(t *testing.T) {
 	if !routing.BuildOptions(behindProxy).Settings.StrictAnswers {
 		t.Error("strict validation of responses is off behind a trusted proxy")
 	}
+	behindProxy.UseForwardedHeaders = false
+	if routing.BuildOptions(behindProxy).Settings.StrictAnswers {
+		t.Error("strict validation of responses is on behind a proxy that sends only a PROXY header")
+	}
+	behindProxy.Headers.RealIP = true
+	if !routing.BuildOptions(behindProxy).Settings.StrictAnswers {
+		t.Error("strict validation of responses is off behind a proxy that is trusted with headers.realIP")
+	}
 	behindProxy.MarkExplicit(config.StrictAnswersKey)
 	if routing.BuildOptions(behindProxy).Settings.StrictAnswers {
 		t.Error("strictAnswers: false has no effect behind a trusted proxy")

@@ -106,7 +106,7 @@ func Settings(c config.Config) model.Settings {
 
 // A proxy that sends forwarded headers may reuse a connection for other clients. One that sends only a PROXY header cannot.
 func needsStrictAnswers(c config.Config) bool {
-	isBehindProxy := c.UseForwardedHeaders && len(c.TrustedProxies) > 0
+	isBehindProxy := (c.UseForwardedHeaders || c.Headers.RealIP) && len(c.TrustedProxies) > 0
 	return c.Upstreams.StrictAnswers || (isBehindProxy && !c.IsExplicitDefault(config.StrictAnswersKey))
 }
 
