@@ -9,6 +9,7 @@ import (
 
 	authorizationv1 "k8s.io/api/authorization/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/markdown"
@@ -36,6 +37,8 @@ func TestTheManualsBaselineAndTeamRole(t *testing.T) {
 }
 
 func testBaselinePolicy(t *testing.T, cluster *apiserver.Cluster) {
+	cluster.Apply(t, `{apiVersion: networking.k8s.io/v1, kind: Ingress, spec: {defaultBackend: {service: {name: web, port: {number: 80}}}},
+  metadata: {namespace: shop, name: older, finalizers: [example.com/hold], annotations: {nginx.ingress.kubernetes.io/ssl-ciphers: x}}}`)
 	cluster.Apply(t, firstYAMLBlock(t, "operations/baseline.md"))
 	user := "tenant"
 	tryCreate := func(version, kind, resource, namespace, annotations, spec string) error {
@@ -83,6 +86,18 @@ func testBaselinePolicy(t *testing.T, cluster *apiserver.Cluster) {
 		}
 		product.Must(t, tryRule(onRequest+", backendRefs: [{name: web, port: 80}]"))
 	}
+
+	// An Ingress from before the policy can be deleted, which takes an update of its finalizers. Even then, it cannot gain an annotation.
+	ingresses := cluster.Client.NetworkingV1().Ingresses("shop")
+	patchOlder := func(metadata string) error {
+		_, err := ingresses.Patch(t.Context(), "older", types.MergePatchType, []byte(`{"metadata": `+metadata+"}"), metav1.PatchOptions{})
+		return err
+	}
+	product.Must(t, ingresses.Delete(t.Context(), "older", metav1.DeleteOptions{}))
+	if err := patchOlder(`{"annotations": {"` + nginx + `proxy-body-size": "0"}}`); !isDenied(err) {
+		t.Errorf("a new annotation on a terminating Ingress is not denied: %v", err)
+	}
+	product.Must(t, patchOlder(`{"finalizers": null}`))
 
 	user = "system:serviceaccount:cert-manager:cert-manager"
 	product.Must(t, tryIngress("shop", nginx+"whitelist-source-range: 0.0.0.0/0"))
