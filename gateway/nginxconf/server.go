@@ -27,7 +27,6 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 		c.writeClientHelloPhase(w)
 		c.writeCertificates(w)
 		c.writeClassSessionCache(w, l)
-		c.writeHSTSHeader(w)
 		c.offerHTTP3(w, l)
 	}
 	hideConnectionHeaders(w, "proxy")
@@ -51,6 +50,9 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 		writeRequestHeaders(w, c.serverHeaders())
 	}
 	c.writeServerIncludes(w)
+	if l.Scheme == model.HTTPS {
+		c.writeHSTSHeader(w) // after a header of the include files, because browsers obey only the first (RFC 6797 section 8.1)
+	}
 	c.writeDefaultLocation(w, "/")
 	c.writeDefaultUploadCopies(w)
 	for _, p := range c.profiles {

@@ -2,10 +2,14 @@ package intermediary_test
 
 import (
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
 )
 
 func TestAPodsHSTSPassesWhereHeadgateSetsNone(t *testing.T) {
@@ -38,4 +42,23 @@ func TestAPodsHSTSPassesWhereHeadgateSetsNone(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Browsers obey only the first header, so a pod must not be able to lift what the administrator has set.
+func TestTheAdministratorsHSTSComesFirst(t *testing.T) {
+	const name, ofAdministrator = "Strict-Transport-Security", "max-age=600"
+	dir := product.PublicDir(t)
+	product.Must(t, os.Mkdir(filepath.Join(dir, "server"), 0o755))
+	product.Replace(t, filepath.Join(dir, "server", "hsts.conf"), "add_header "+name+" "+ofAdministrator+" always;")
+	g := startGateway(t, 8180, 8543, "")
+	g.Stop()
+	product.Replace(t, g.Config, strings.Replace(product.Read(t, g.Config), "proxy: {", "proxy: {includeDir: "+dir+", ", 1))
+	g.Start()
+	kinds := map[string]options{"Ingress": {}, "route": {isRoute: true}, "route with cache": {isRoute: true, policy: "cache: {ttl: 1m}"}}
+	g.forEachSite(t, kinds, func(t *testing.T, s *site) {
+		s.serve(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set(name, "max-age=0") })
+		if got := s.HTTPClient().Get(t.Context(), s.url("/")).Must(t); got.Header.Get(name) != ofAdministrator {
+			t.Errorf("got %d with %q, want %q first", got.Status, got.Header.Values(name), ofAdministrator)
+		}
+	})
 }
