@@ -166,6 +166,11 @@ func limitReasons() []Description {
 			Advice:      "Read the pods' logs, and check breaker in the EdgePolicy.",
 		},
 		{
+			Reason: "ntlm-handshake-failed", Class: Refusal, Statuses: "401",
+			Explanation: "the proxy could not keep one connection to the pod for both steps of an NTLM login",
+			Advice:      "Use Kerberos, or TLS passthrough. NTLM suits only small requests and fast responses.",
+		},
+		{
 			Reason: "tunnel-idle", Class: Refusal, Statuses: "cut",
 			Explanation: "a WebSocket was silent for longer than the read timeout",
 			Advice:      "Send pings, or raise the annotation proxy-read-timeout.",
@@ -220,7 +225,7 @@ func backendReasons() []Description {
 		{
 			Reason: "invalid-response", Class: Fault, Statuses: "502", AboutBackend: true,
 			Explanation: "the pods do not respond in the expected protocol",
-			Advice:      "Check targetPort, and the annotation backend-protocol or appProtocol of the Service.",
+			Advice:      "Check targetPort, and the annotation backend-protocol or appProtocol of the Service. Turn off 103 Early Hints.",
 		},
 		{
 			Reason: "response-header-too-large", Class: Fault, Statuses: "502", AboutBackend: true,

@@ -64,8 +64,9 @@ func writeRequestHeaders(w *writer, headers []header) {
 
 // hideConnectionHeaders hides the response headers that belong to the backend's connection (RFC 9110 section 7.6.1). An HTTP/2 client must
 // reject a response that has one. nginx itself removes Connection, Keep-Alive and Transfer-Encoding.
+// With Persistent-Auth, IIS promises that its connection stays logged in, and git would then send no further Kerberos ticket.
 func hideConnectionHeaders(w *writer, module literal) {
-	for _, header := range []literal{"Upgrade", "Proxy-Connection", "TE"} {
+	for _, header := range []literal{"Upgrade", "Proxy-Connection", "TE", "Persistent-Auth"} {
 		w.lines(module + "_hide_header " + header + ";")
 	}
 }

@@ -96,6 +96,7 @@ func (c conf) writeLuaSettings(w *writer, generation name) {
 	c.writeCacheSettings(w)
 	c.writeConcurrencyLimitSettings(w)
 	c.writeUploadSettings(w)
+	c.writeLoginSettings(w)
 	// By default, Lua does not retry a request of a Gateway API route after a read timeout. If the administrator has configured when to retry,
 	// custom_retries makes Lua apply those conditions to Gateway API routes too.
 	differsFromDefault := c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent

@@ -53,4 +53,18 @@ function _M.end_keepalive()
     end
 end
 
+--- Return the number of the current request on its connection, counted from 1, or nil if that is unknown.
+function _M.request_number()
+    local tail = current_tail()
+    local number = tail and tonumber(tail.requests) -- the variable avoids a tail call, which hinders the JIT
+    return number or nil
+end
+
+--- Do not count the current request against keepalive_requests. Call this before nginx has chosen a location, which is when it compares the
+-- two. On HTTP/2 and HTTP/3 it has no effect, because a request has only a copy of its connection's count.
+function _M.uncount_request()
+    local tail = current_tail()
+    tail.requests = tail.requests - 1
+end
+
 return _M

@@ -26,6 +26,9 @@ local _M = {
     hsts = false,
     loose_paths = false, -- whether access checks also cover paths that differ in case or a trailing slash: true, or "same-service"
     http3 = false,
+    keepalive_requests = 0, -- the number of requests after which nginx closes a client's connection
+    -- The pools for Windows logins (upstream/windows_login.lua): their number, and their keepalive_time and keepalive_timeout in seconds.
+    login_pools = 0, login_max_age = 0, login_idle = 0,
 
     -- These three switches enable rules that apply to all hostnames (route/global_rules.lua).
     request_rules = false, -- whether there are rules such as blocked client IPs

@@ -112,6 +112,7 @@ end
 --   outcome            reads the state of the connections from nginx's C structs (ffi/outcome.lua)
 --   lacks_source_port  function(address) says whether no source port is left for an endpoint
 --   is_body_unsent     function(bytes_sent) says whether a try has left a part of the request's body unsent
+--   has_lost_login     function() says whether the last step of an NTLM login has missed the connection of its first step
 --   body_limit         function() returns the route's limit for a body of unknown length, in bytes, or nil
 --   report             function(status, reason) adds the request to the report of failures; false or nil to report nothing
 function _M.new(deps)
@@ -172,7 +173,9 @@ function _M.new(deps)
 
     --- `status` is the status that the client got, and try.status is the status that the endpoint sent.
     local function why_failed_after_response(status, try)
-        if try.status >= 400 then
+        if try.status == 401 and deps.has_lost_login() then
+            return "ntlm-handshake-failed"
+        elseif try.status >= 400 then
             return application_reason(try.status)
         elseif status == NOT_HTTP then
             return "invalid-response"

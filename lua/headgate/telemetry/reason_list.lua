@@ -32,6 +32,7 @@ return {
         ["connection-limited"] = "refusal",
         ["backend-busy"] = "fault",
         ["breaker-open"] = "fault",
+        ["ntlm-handshake-failed"] = "refusal",
         ["tunnel-idle"] = "refusal",
         ["no-endpoints"] = "fault",
         ["connection-refused"] = "fault",

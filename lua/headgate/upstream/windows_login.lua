@@ -14,9 +14,8 @@ local is_login, match = login_token.is_login, string.match
 
 local _M = {}
 
--- These three values must match gateway/nginxconf/windows_login.go. nginx keeps no connection that is older than MAX_AGE_SECONDS, and
--- closes a kept one after IDLE_SECONDS.
-local POOLS, MAX_AGE_SECONDS, IDLE_SECONDS = 64, 10, 5
+-- A namespace may borrow while it holds fewer than this many pools for each free one. So it leaves a quarter of what it finds.
+local HELD_PER_FREE_POOL = 3
 local MARGIN_SECONDS = 1
 local LOG_SECONDS = 60
 local LETTER_L = string.byte("l")
@@ -24,6 +23,7 @@ local LETTER_L = string.byte("l")
 local GOLDEN_RATIO = (math.sqrt(5) - 1) / 2
 
 --- @tparam table deps
+--   config          has login_pools, login_max_age and login_idle; see init/config.lua
 --   ngx, get        the ngx API, and the reader of nginx variables
 --   authorization   function() returns a pointer to the request's Authorization header, and its length
 --   place           function() identifies the current request; see route/handover.lua
@@ -33,8 +33,10 @@ local GOLDEN_RATIO = (math.sqrt(5) - 1) / 2
 -- @treturn table the functions below, and the flag `used`, which is false until this worker has lent a pool
 function _M.new(deps)
     local ngx, get, authorization, now = deps.ngx, deps.get, deps.authorization, deps.now
+    local pool_count, max_age_seconds, idle_seconds = deps.config.login_pools, deps.config.login_max_age, deps.config.login_idle
     -- A loan has these fields:
     --   number, client  its pool, and the key of its handshake
+    --   namespace       that of the Service, against whose share the pool counts
     --   connection      the number of the client's connection
     --   request         the one request that may use the pool
     --   address, tries  the endpoint of the last try, and the number of tries of the current step
@@ -47,6 +49,15 @@ function _M.new(deps)
     function self.is_login()
         local found = is_login(authorization())
         return found
+    end
+
+    local function current_step()
+        local data, length = authorization()
+        return is_login(data, length) and login_token.step(data, length, ngx.decode_base64)
+    end
+
+    function self.is_first_step()
+        return current_step() == login_token.FIRST
     end
 
     --- Like math.random, but all steps of a login draw the same number, so that a split by weight sends them to the same backend.
@@ -80,24 +91,32 @@ function _M.new(deps)
         if step == login_token.LAST and has_reused_connection then
             give_back(loan)
         else
-            loan.empty_at = now() + IDLE_SECONDS
+            loan.empty_at = now() + idle_seconds
         end
     end
 
     local function borrow(client, upstream_id)
-        for number = 1, POOLS do
+        local namespace = match(upstream_id, "^[^/]*")
+        local held, free, lowest_free = 0, 0, nil
+        for number = 1, pool_count do
             if not loans[number] then
-                local loan = { number = number, client = client, connection = get("connection"), running = 0 }
-                loans[number], awaiting_last_step[client] = loan, loan
-                self.used = true
-                return loan
+                free, lowest_free = free + 1, lowest_free or number
+            elseif loans[number].namespace == namespace then
+                held = held + 1
             end
+        end
+        if held < HELD_PER_FREE_POOL * free then
+            local loan = { number = lowest_free, client = client, namespace = namespace, connection = get("connection"), running = 0 }
+            loans[lowest_free], awaiting_last_step[client] = loan, loan
+            self.used = true
+            return loan
         end
         awaiting_last_step[client] = nil
         if now() >= next_log_time then
             next_log_time = now() + LOG_SECONDS
-            ngx.log(ngx.WARN, "an NTLM login at ", upstream_id, " will fail, because this worker has ", POOLS,
-                " unfinished ones; look for a client that abandons its logins")
+            ngx.log(ngx.WARN, "an NTLM login at ", upstream_id, " will fail, because its namespace holds ", held, " of this worker's ",
+                pool_count, " pools for logins, and ", free, " are free; slow responses and abandoned logins keep their pools; ",
+                "use Kerberos or TLS passthrough")
         end
     end
 
@@ -113,7 +132,7 @@ function _M.new(deps)
         end
         if loan then
             loan.request, loan.tries, loan.running = deps.place(), 0, loan.running + 1
-            loan.empty_at = now() + MAX_AGE_SECONDS + IDLE_SECONDS
+            loan.empty_at = now() + max_age_seconds + idle_seconds
             if deps.defer then
                 deps.defer(function() end_step(loan, step) end)
             end
@@ -124,8 +143,7 @@ function _M.new(deps)
     local function use_private_pool(route, upstream_id)
         local shared_pool, target = match(get("hg_pool"), "^([%w_]*)(.*)$")
         local protocol = keepalive_pools.protocol(shared_pool)
-        local data, length = authorization()
-        local step = login_token.step(data, length, ngx.decode_base64)
+        local step = current_step()
         local may_borrow = route and (protocol == "http" or protocol == "https") -- NTLM does not work over HTTP/2
         local loan = may_borrow and begin_step(step, route, upstream_id)
         ngx.var.hg_pool = (loan and "login" .. loan.number .. "_any" or keepalive_pools.without_keepalive(shared_pool)) .. target
@@ -150,6 +168,12 @@ function _M.new(deps)
         return false
     end
 
+    --- Report whether the request was the last step of NTLM, and its last try did not get the connection of the first step. The backend
+    -- has then refused it whatever the password was.
+    function self.has_lost_connection()
+        return current_step() == login_token.LAST and (not pool_number() or deps.used_keepalive() == false)
+    end
+
     --- If the request is a step of a login, replace the pool in $hg_pool. Call this after the last change to that variable and to the
     -- request's headers.
     -- @tparam table|nil route nil if no further step can follow, as for an error page
@@ -172,7 +196,7 @@ function _M.new(deps)
             return false
         end
         loan.tries = loan.tries + 1
-        loan.empty_at = now() + MAX_AGE_SECONDS + IDLE_SECONDS
+        loan.empty_at = now() + max_age_seconds + idle_seconds
         return loan
     end
 

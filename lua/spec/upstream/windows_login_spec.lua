@@ -12,6 +12,7 @@ describe("windows_login", function()
         now = 0
         local var = setmetatable({}, { __newindex = function(_, name, value) request[name] = value end })
         logins = windows_login.new({
+            config = { login_pools = 16, login_max_age = 10, login_idle = 5 },
             ngx = { var = var, decode_base64 = function(token) return MESSAGES[token] end, log = function() end },
             get = function(name) return request[name] end,
             authorization = function() return fixture.pointer(request.authorization), #request.authorization end,
@@ -22,9 +23,9 @@ describe("windows_login", function()
         })
     end
 
-    local function route(connection, authorization, settings)
+    local function route(connection, authorization, settings, upstream_id)
         request = { connection = connection, authorization = authorization, hg_pool = "07_http__/a?b", headgate_upgrade = "" }
-        logins.isolate(settings or {}, "shop/web/80")
+        logins.isolate(settings or {}, upstream_id or "shop/web/80")
         return request.hg_pool
     end
 
@@ -46,6 +47,34 @@ describe("windows_login", function()
     before_each(function()
         has_log_phase = true
         start_worker()
+    end)
+
+    it("leaves a quarter of the free pools to other namespaces", function()
+        local function count_loans(upstream_id)
+            local count = 0
+            for connection = 1, 20 do
+                count = count + (route(tostring(connection), "NTLM first", {}, upstream_id):find("^login") and 1 or 0)
+            end
+            return count
+        end
+        assert.equal(12, count_loans("shop/web/80"))
+        assert.equal(0, count_loans("shop/other/80"))
+        assert.equal(3, count_loans("office/web/80"))
+        assert.equal(1, count_loans("blog/web/80"))
+    end)
+
+    it("blames itself only for a last step that has missed the kept connection", function()
+        local function is_lost(connection, authorization, reused)
+            send(connection, authorization, reused)
+            return logins.has_lost_connection()
+        end
+        for _, case in ipairs({ { reused = true, lost = false }, { reused = false, lost = true }, { lost = false } }) do
+            assert.is_false(is_lost("1", "NTLM first", false))
+            assert.equal(case.lost, is_lost("1", "NTLM last", case.reused))
+        end
+        assert.is_true(is_lost("2", "NTLM last", false))
+        assert.is_false(is_lost("2", "Negotiate ticket", false))
+        assert.is_false(is_lost("2", "Basic last", false))
     end)
 
     it("lends a pool again as soon as the last step has used up its connection", function()

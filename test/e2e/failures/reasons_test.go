@@ -236,6 +236,7 @@ var testedElsewhere = map[failure.Reason]string{
 	"internal-error":        "commands_test.go",
 	"overloaded":            "../../system/overload/isolation_test.go",
 	"no-source-port":        "../../integration/balancing/health_test.go",
+	"ntlm-handshake-failed": "../intermediary/windows_login_test.go",
 	"not-loaded":            "../../../lua/spec/route/request_spec.lua",
 	"client-ca-unavailable": "../../../lua/spec/listener/handshakes_spec.lua",
 }

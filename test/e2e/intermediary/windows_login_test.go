@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,9 +18,11 @@ import (
 const (
 	ntlmFirst, ntlmLast = "NTLMSSP\x00\x01\x00\x00\x00", "NTLMSSP\x00\x03\x00\x00\x00"
 	kerberosTicket      = "\x60ticket:"
-	// loginPools is the number of handshakes that a worker can have in progress.
-	loginPools = 64
+	lostHandshake       = "ntlm-handshake-failed"
 )
+
+// loginPools returns the number of handshakes that a worker can have in progress.
+func (g *gateway) loginPools() int { return strings.Count(g.NginxConf(), "upstream login") }
 
 func token(scheme, message string) string {
 	return "Authorization: " + scheme + " " + base64.StdEncoding.EncodeToString([]byte(message))
@@ -59,7 +63,7 @@ func serveDespiteClose(w http.ResponseWriter, status int, body string) {
 	go func() {
 		defer conn.Close()
 		for err == nil {
-			_, _ = fmt.Fprintf(conn, "HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s", status, len(body), body)
+			_, _ = fmt.Fprintf(conn, "HTTP/1.1 %d X\r\nPersistent-Auth: true\r\nContent-Length: %d\r\n\r\n%s", status, len(body), body)
 			_, err = http.ReadRequest(buffered.Reader)
 		}
 	}()
@@ -168,7 +172,11 @@ func checkLogins(t *testing.T, s *site, scheme string) {
 	s.mustRefuseStrangers(t, scheme) // leaves idle connections, which a login must not take
 	for _, name := range []string{"Negotiate", "negotiate", "Kerberos"} {
 		ann := s.newUser(t, "ann", scheme)
-		ann.mustBeServed(ann.send(token(name, kerberosTicket+ann.name), ""))
+		got := ann.send(token(name, kerberosTicket+ann.name), "")
+		ann.mustBeServed(got)
+		if s.speaksHTTP1ToPods() && got.Header.Get("Persistent-Auth") != "" {
+			t.Error("the client got Persistent-Auth, and will send its next request without a ticket")
+		}
 	}
 	if s.speaksHTTP1ToPods() {
 		var overlapping []user
@@ -229,22 +237,33 @@ func TestWindowsLoginsAtOtherServersShareNoConnection(t *testing.T) {
 }
 
 func TestWindowsLoginsFailWithoutAPrivateConnection(t *testing.T) {
+	neighbour := withDefaults.Get(t).addSite(t, options{})
+	neighbour.serve(serveWindowsLogin)
 	withDefaults.Get(t).forEachSite(t, map[string]options{"Ingress": {}}, func(t *testing.T, s *site) {
 		s.serve(serveWindowsLogin)
 		ann := s.newUser(t, "ann", "https")
-		for range 3 * loginPools { // A finished login frees its pool at once.
+		for range 3 * s.loginPools() { // A finished login frees its pool at once.
 			ann.begin()
 			ann.finish("")
 		}
 
 		// A pool returns after some seconds, so a slow machine may need more handshakes to occupy them all.
 		product.Until(t, "a login fails", func() bool {
-			for range loginPools {
+			for range s.loginPools() {
 				s.newUser(t, "quitter", "http").begin()
 			}
 			ann.begin()
 			return ann.send(token("NTLM", ntlmLast+ann.name), "").Status == http.StatusUnauthorized
 		})
+		var others []user // another namespace still has pools
+		for i := range 4 {
+			others = append(others, neighbour.newUser(t, fmt.Sprint("user", i), "https"))
+			others[i].begin()
+		}
+		for _, u := range others {
+			u.finish("")
+		}
+		s.awaitReason(t, lostHandshake)
 		product.AwaitText(t, "an NTLM login at "+s.namespace+"/web/80 will fail", func() string { return product.ErrorLogs(s.Dir) })
 		ann.mustBeServed(ann.send(token("Negotiate", kerberosTicket+ann.name), ""))
 		product.Must(t, s.HTTPClient().Get(t.Context(), s.url("/")).Expect(http.StatusUnauthorized))
@@ -298,6 +317,73 @@ func TestWindowsLoginsStreamTheirUploads(t *testing.T) {
 		tooLarge := ann.send(token("NTLM", ntlmLast+ann.name), strings.Repeat("x", 1<<20+1))
 		product.Must(t, tooLarge.Expect(http.StatusRequestEntityTooLarge))
 		s.mustRefuseStrangers(t, "https")
+	})
+}
+
+func TestOnlyALostConnectionCountsAsAFailedHandshake(t *testing.T) {
+	kinds := map[string]options{"Ingress": {}, "filters": {annotations: []string{`enable-cors: "true"`}}}
+	withDefaults.Get(t).forEachSite(t, kinds, func(t *testing.T, s *site) {
+		s.serve(serveWindowsLogin)
+		ann := s.newUser(t, "ann", "https")
+		ann.begin()
+		product.Must(t, ann.send(token("NTLM", ntlmLast), "").Expect(http.StatusUnauthorized)) // no user, as after a wrong password
+		ann.mustBeServed(ann.send(token("Negotiate", kerberosTicket+ann.name), ""))
+		s.awaitReason(t, `"status":200`) // the log is in order, so it now has the two earlier requests
+		for line := range strings.Lines(product.Read(t, s.accessLog)) {
+			if strings.Contains(line, s.host) && strings.Contains(line, lostHandshake) {
+				t.Errorf("a wrong password is blamed on the proxy: %s", line)
+			}
+		}
+
+		// Like Kestrel, this pod answers the first step before it has read the body. nginx then drops the connection.
+		s.serve(func(w http.ResponseWriter, r *http.Request) {
+			if r.ContentLength > 0 {
+				serveDespiteClose(w, http.StatusUnauthorized, "")
+			} else {
+				serveWindowsLogin(w, r)
+			}
+		})
+		ann.send(token("NTLM", ntlmFirst), strings.Repeat("x", 900_000))
+		product.Must(t, ann.send(token("NTLM", ntlmLast+ann.name), "").Expect(http.StatusUnauthorized))
+		s.awaitReason(t, lostHandshake)
+	})
+}
+
+func TestTheLimitOfRequestsCutsNoWindowsLogin(t *testing.T) {
+	const limit = 4
+	g := startGateway(t, 8280, 8643, fmt.Sprintf("http: {keepAliveRequests: %d}", limit))
+	kinds := map[string]options{"Ingress": {}, "filters": {annotations: []string{`enable-cors: "true"`}}, "route": {isRoute: true}}
+	g.forEachSite(t, kinds, func(t *testing.T, s *site) {
+		s.serve(serveWindowsLogin)
+		for earlierRequests := range limit {
+			ann := s.newUser(t, "ann", "https")
+			for range earlierRequests {
+				ann.send("Accept: */*", "")
+			}
+			ann.begin()
+			ann.finish("")
+		}
+		// The limit still ends the connection: with the last step, or with any other request.
+		for _, isLogin := range []bool{true, false} {
+			var connections int
+			trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+				if !info.Reused {
+					connections++
+				}
+			}}
+			ann := s.newUser(t, "ann", "https")
+			headers := slices.Repeat([]string{"Accept: */*"}, limit+1)
+			if isLogin {
+				headers = slices.Insert(headers[1:], limit-1, token("NTLM", ntlmFirst), token("NTLM", ntlmLast+ann.name))
+			}
+			for _, header := range headers {
+				request := httpclient.Request{URL: ann.url, Header: []string{header}, Via: ann.connection}
+				s.HTTPClient().Do(httptrace.WithClientTrace(t.Context(), trace), request).Must(t)
+			}
+			if connections != 2 {
+				t.Errorf("%d requests have used %d connections, want 2", len(headers), connections)
+			}
+		}
 	})
 }
 

@@ -127,7 +127,7 @@ local spare_try_detector = spare_try.new({
 })
 
 local logins = windows_login.new({
-    ngx = ngx, get = get_variable, authorization = core.known_headers.authorization, place = current_request_key,
+    config = config, ngx = ngx, get = get_variable, authorization = core.known_headers.authorization, place = current_request_key,
     defer = config.log_phase and core.cleanups.defer or nil, used_keepalive = used_keepalive, now = monotonic_now, random = math.random,
 })
 

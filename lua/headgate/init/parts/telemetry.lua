@@ -119,7 +119,7 @@ local failure_reports = config.metrics and failure_report.new({
 })
 local failure_tracker = failures.new({
     ngx = ngx, get = get_variable, lacks_source_port = lacks_source_port, is_body_unsent = balancing.is_body_unsent,
-    outcome = outcome,
+    outcome = outcome, has_lost_login = balancing.logins.has_lost_connection,
     body_limit = function() return route_policy.parse_with_body_limit(get_variable("headgate_policy") or "").max_body end,
     report = failure_reports and failure_reports.add,
 })
