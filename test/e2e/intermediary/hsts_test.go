@@ -51,9 +51,9 @@ func TestTheAdministratorsHSTSComesFirst(t *testing.T) {
 	product.Must(t, os.Mkdir(filepath.Join(dir, "server"), 0o755))
 	product.Replace(t, filepath.Join(dir, "server", "hsts.conf"), "add_header "+name+" "+ofAdministrator+" always;")
 	g := startGateway(t, 8180, 8543, "")
-	g.Stop()
+	g.Settle(t)
 	product.Replace(t, g.Config, strings.Replace(product.Read(t, g.Config), "proxy: {", "proxy: {includeDir: "+dir+", ", 1))
-	g.Start()
+	product.Must(t, g.Command("reload").Run())
 	kinds := map[string]options{"Ingress": {}, "route": {isRoute: true}, "route with cache": {isRoute: true, policy: "cache: {ttl: 1m}"}}
 	g.forEachSite(t, kinds, func(t *testing.T, s *site) {
 		s.serve(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set(name, "max-age=0") })

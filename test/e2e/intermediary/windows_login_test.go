@@ -321,7 +321,11 @@ func TestWindowsLoginsStreamTheirUploads(t *testing.T) {
 }
 
 func TestOnlyALostConnectionCountsAsAFailedHandshake(t *testing.T) {
-	kinds := map[string]options{"Ingress": {}, "filters": {annotations: []string{`enable-cors: "true"`}}}
+	const allowUploads, beyondSocketBuffers = "proxy-body-size: 32m", 16 << 20
+	kinds := map[string]options{
+		"Ingress": {annotations: []string{allowUploads}},
+		"filters": {annotations: []string{allowUploads, `enable-cors: "true"`}},
+	}
 	withDefaults.Get(t).forEachSite(t, kinds, func(t *testing.T, s *site) {
 		s.serve(serveWindowsLogin)
 		ann := s.newUser(t, "ann", "https")
@@ -337,13 +341,15 @@ func TestOnlyALostConnectionCountsAsAFailedHandshake(t *testing.T) {
 
 		// Like Kestrel, this pod answers the first step before it has read the body. nginx then drops the connection.
 		s.serve(func(w http.ResponseWriter, r *http.Request) {
-			if r.ContentLength > 0 {
-				serveDespiteClose(w, http.StatusUnauthorized, "")
-			} else {
+			if r.ContentLength == 0 {
 				serveWindowsLogin(w, r)
+			} else if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+				defer conn.Close()
+				_, _ = io.WriteString(conn, "HTTP/1.1 401 X\r\nContent-Length: 0\r\n\r\n")
+				<-t.Context().Done()
 			}
 		})
-		ann.send(token("NTLM", ntlmFirst), strings.Repeat("x", 900_000))
+		product.Must(t, ann.send(token("NTLM", ntlmFirst), strings.Repeat("x", beyondSocketBuffers)).Expect(http.StatusUnauthorized))
 		product.Must(t, ann.send(token("NTLM", ntlmLast+ann.name), "").Expect(http.StatusUnauthorized))
 		s.awaitReason(t, lostHandshake)
 	})

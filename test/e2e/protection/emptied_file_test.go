@@ -22,6 +22,7 @@ type fileGuard struct {
 	// grantsAccess is set if nobody is admitted without the file. Otherwise the file holds the protected rule, and everybody is.
 	grantsAccess     bool
 	member, stranger httpclient.Request // the URL defaults to /admin
+	isClientList     bool               // it is a plain list of client IPs
 	isStream         bool               // the guard protects a LoadBalancer Service, which `headgate explain` is asked about
 }
 
@@ -63,7 +64,10 @@ func fileGuards() []fileGuard {
 		adminRule      = "{matches: [{path: {value: /admin}}], backendRefs: [{name: web, port: 80}]"
 	)
 	return []fileGuard{
-		{name: "allowlist", strict: admin(nginxPrefix + "allowlist-source-range: " + office), lax: admin(""), member: inOffice, stranger: outside},
+		{
+			name: "allowlist", strict: admin(nginxPrefix + "allowlist-source-range: " + office), lax: admin(""), isClientList: true,
+			member: inOffice, stranger: outside,
+		},
 		{
 			name: "snippet", strict: admin(nginxPrefix + "configuration-snippet: 'allow " + office + "; deny all;'"), lax: admin(""),
 			member: inOffice, stranger: outside,
@@ -76,7 +80,7 @@ func fileGuards() []fileGuard {
 			users:  policy(officeOnly) + strings.Replace(route("{backendRefs: [{name: web, port: 80}]}"), "name: guard", "name: site", 1),
 			member: httpclient.Request{URL: "http://$NS.gw/admin", From: office}, stranger: httpclient.Request{URL: "http://$NS.gw/admin"},
 		},
-		{name: "ranges", strict: balancer(office + "/32"), lax: balancer(""), member: inOffice, stranger: outside, isStream: true},
+		{name: "ranges", strict: balancer(office + "/32"), lax: balancer(""), member: inOffice, stranger: outside, isClientList: true, isStream: true},
 		{
 			name: "policy", strict: policy(officeOnly), lax: policy("clients: {allow: [127.0.0.0/8]}"), users: admin(usesPolicy),
 			grantsAccess: true, member: inOffice, stranger: outside,
@@ -113,16 +117,18 @@ type fileState struct {
 	hadOther      bool   // the other file exists from the start
 }
 
+const brokenYAML = "{"
+
 var fileStates = []fileState{
 	{name: "emptied"},
 	{name: "empty-list", content: "apiVersion: v1\nkind: List\nitems: []\n"},
-	{name: "broken", content: "{"},
+	{name: "broken", content: brokenYAML},
 	{name: "deleted", deleted: true},
 	{name: "moved", content: "# Moved to the other file.\n", other: "strict"},
 	{name: "moved-and-opened", other: "lax"},
 	{name: "duplicated", kept: true, other: "lax"},
 	{name: "duplicated-then-emptied", other: "lax", hadOther: true},
-	{name: "duplicated-then-broken", content: "{", other: "lax", hadOther: true},
+	{name: "duplicated-then-broken", content: brokenYAML, other: "lax", hadOther: true},
 }
 
 // admits predicts the results while the file is in this state.
@@ -134,7 +140,11 @@ func (f fileState) admits(g fileGuard) (member, stranger bool) {
 		isOpen := !g.grantsAccess && !g.isStream // a deleted Service takes its address with it
 		return isOpen, isOpen
 	case f.other == "lax":
-		return g.isStream, false // a Service admits the clients that both definitions admit
+		// The first file's rule is served unless that file is empty. Even then, two lists of clients admit those who are on both.
+		isFirstServed := f.kept || f.content == brokenYAML
+		return !g.grantsAccess && (isFirstServed || g.isClientList), false
+	case f.kept:
+		return true, false
 	}
 	return !g.grantsAccess || f.other == "strict", false
 }
@@ -194,9 +204,6 @@ func TestEveryStateOfAFileWithEveryKindOfAccessControl(t *testing.T) {
 		g.Settle(t)
 		for _, c := range cases {
 			wantMember, wantStranger := stateOf(c.state).admits(c.guard)
-			if stateOf(c.state) == (fileState{kept: true}) {
-				wantMember = true
-			}
 			member, stranger := c.isAdmitted(t, g, c.guard.member), c.isAdmitted(t, g, c.guard.stranger)
 			if member != wantMember || stranger != wantStranger {
 				t.Errorf("%s, %s: member and stranger are admitted: %t, %t; want %t, %t",
@@ -247,13 +254,16 @@ func TestAMovedObjectIsServedFromItsNewFile(t *testing.T) {
 	s.Settle(t)
 	s.Write("sites.yaml", ingresses("next")...)
 	s.Write("old.yaml", "# Moved to sites.yaml\n")
-	for _, when := range []string{"/moved", "/restarted"} {
+	expectNewService := func(when string) {
+		t.Helper()
 		product.AwaitText(t, "the file has become empty", func() string { return s.Output("status") })
 		s.expectStatuses(t, map[string]int{"127.0.0.1 public.test" + when + "/a": 200, "127.0.0.1 guarded.test" + when + "/b": 200})
 		if next.LastFor(when+"/a") == nil || next.LastFor(when+"/b") == nil {
 			t.Errorf("%s: the Service of the emptied file still responds", when)
 		}
-		s.Stop()
-		s.Start()
 	}
+	expectNewService("/moved")
+	s.Stop()
+	s.Start()
+	expectNewService("/restarted")
 }
