@@ -80,7 +80,10 @@ func fileGuards() []fileGuard {
 			users:  policy(officeOnly) + strings.Replace(route("{backendRefs: [{name: web, port: 80}]}"), "name: guard", "name: site", 1),
 			member: httpclient.Request{URL: "http://$NS.gw/admin", From: office}, stranger: httpclient.Request{URL: "http://$NS.gw/admin"},
 		},
-		{name: "ranges", strict: balancer(office + "/32"), lax: balancer(""), member: inOffice, stranger: outside, isClientList: true, isStream: true},
+		{
+			name: "ranges", strict: balancer(office + "/32"), lax: balancer(""), isClientList: true, isStream: true,
+			member: inOffice, stranger: outside,
+		},
 		{
 			name: "policy", strict: policy(officeOnly), lax: policy("clients: {allow: [127.0.0.0/8]}"), users: admin(usesPolicy),
 			grantsAccess: true, member: inOffice, stranger: outside,

@@ -135,7 +135,8 @@ end
 
 --- The server_rewrite_by_lua handler for client traffic. It takes the scheme: "http", "https", or "forwarded" behind a trusted proxy.
 _M.route = last_request.around(route_client_request, {
-    counters = counters, load_number = config.load, max_requests = config.keepalive_requests, is_first_step = balancing.logins.is_first_step,
+    counters = counters, load_number = config.load,
+    max_requests = config.keepalive_requests, is_first_step = balancing.logins.is_first_step,
 })
 
 if config.acme then
