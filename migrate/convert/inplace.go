@@ -35,7 +35,7 @@ func (m *migration) writeAdoption() error {
 	m.sharePublishedAddresses()
 	m.configFile.IngressClasses = m.Adoption.Classes
 	m.configFile.Gateways = m.Adoption.Gateways
-	m.configFile.Policies = m.Adoption.Policies
+	m.configFile.Policies = m.Adoption.Policies()
 	err := errors.Join(
 		m.configFile.WriteList("ingressClasses",
 			"headgate serves the existing Ingresses of these classes; it skips those under except, "+
@@ -93,7 +93,7 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 		files = append(files, lint.File{Name: name, Content: []byte(report.CompactJSON(manifest))})
 		return name
 	}
-	for _, o := range m.Adoption.Objects {
+	for _, o := range m.Adoption.Objects() {
 		fileName := addFile(o.Copy())
 		adoptedByFile[fileName] = o
 	}

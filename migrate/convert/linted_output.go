@@ -1,7 +1,6 @@
 package convert
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -38,6 +37,9 @@ func (m *migration) newLintedOutput(dependencies []lint.File) *lintedOutput {
 			isGateway[snapshot.Key{Namespace: o.Namespace, Name: o.Name}] = true
 		}
 	}
+	if len(isGateway) == 0 { // Nothing will be linted.
+		return out
+	}
 	for at := range dependencies {
 		out.shared = append(out.shared, at)
 	}
@@ -45,13 +47,17 @@ func (m *migration) newLintedOutput(dependencies []lint.File) *lintedOutput {
 		at, name := len(out.files), fmt.Sprint("output-", i)
 		out.byFile[name] = o
 		out.files = append(out.files, lint.File{Name: name, Content: []byte(report.CompactJSON(withoutAddress(o)))})
+		var parent snapshot.Key
+		if o.Kind == "ListenerSet" {
+			parent = parentKey(o, specOf(o).Key("parentRef"))
+		}
 		switch {
 		case o.Kind == "Gateway":
 			out.gateways = append(out.gateways, at)
 		case slices.Contains(framework.RouteKinds(), o.Kind):
 			out.routes[o.From] = append(out.routes[o.From], at)
-		case o.Kind == "ListenerSet" && isGateway[gatewayOf(o)]:
-			out.listenerSets[gatewayOf(o)] = append(out.listenerSets[gatewayOf(o)], at)
+		case isGateway[parent]:
+			out.listenerSets[parent] = append(out.listenerSets[parent], at)
 		default:
 			out.shared = append(out.shared, at)
 		}
@@ -60,11 +66,6 @@ func (m *migration) newLintedOutput(dependencies []lint.File) *lintedOutput {
 		out.lender = lending.New(out.documentsAt(out.shared), fmt.Appendf(nil, "%+v", m.configFile.Config))
 	}
 	return out
-}
-
-func gatewayOf(listenerSet *framework.Manifest) snapshot.Key {
-	parent := specOf(listenerSet).Key("parentRef")
-	return snapshot.Key{Namespace: cmp.Or(parent.Key("namespace").Text(), listenerSet.Namespace), Name: parent.Key("name").Text()}
 }
 
 // filesOf returns a Gateway with its ListenerSets and routes, and the shared files that they need. The first Gateway gets all shared files,

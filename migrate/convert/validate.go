@@ -47,7 +47,7 @@ func (m *migration) servedObjects() (all []*framework.Object) {
 		all = append(all, framework.NewObject("", o.Map(), o.Namespace))
 	}
 	if m.hasAdoption() {
-		all = append(all, m.Adoption.Objects...)
+		all = append(all, m.Adoption.Objects()...)
 	}
 	return all
 }
@@ -229,12 +229,16 @@ type parentRef struct {
 	hostnames []string // of the route
 }
 
+func parentKey(child *framework.Manifest, ref framework.Field) snapshot.Key {
+	return snapshot.Key{Namespace: cmp.Or(ref.Key("namespace").Text(), child.Namespace), Name: ref.Key("name").Text()}
+}
+
 func (m *migration) indexParentRefs() map[snapshot.Key][]parentRef {
 	byParent := map[snapshot.Key][]parentRef{}
 	for _, o := range m.Manifests {
 		spec := specOf(o)
 		for _, ref := range spec.Key("parentRefs").Items() {
-			parent := snapshot.Key{Namespace: cmp.Or(ref.Key("namespace").Text(), o.Namespace), Name: ref.Key("name").Text()}
+			parent := parentKey(o, ref)
 			byParent[parent] = append(byParent[parent], parentRef{
 				source: o.From, section: ref.Key("sectionName").Text(), port: ref.Key("port").Int(), hostnames: spec.Key("hostnames").Texts(),
 			})

@@ -24,27 +24,39 @@ type InPlace struct {
 type Adoption struct {
 	Classes  []config.IngressClass
 	Gateways []config.Gateway
-	Policies []config.DefaultPolicy
-	// Objects are the Ingresses, routes, Gateways and ListenerSets that headgate serves as they are.
-	Objects []*Object
 
-	included   map[*Object]bool // the same as Objects
-	policyJSON map[string]bool  // the same as Policies
+	policies orderedSet[string, config.DefaultPolicy] // by their JSON
+	objects  orderedSet[*Object, *Object]
 }
 
-func newAdoption() *Adoption {
-	return &Adoption{included: map[*Object]bool{}, policyJSON: map[string]bool{}}
+// orderedSet keeps the first value of each key, in the order of insertion. The zero value is empty.
+type orderedSet[K comparable, V any] struct {
+	values []V
+	has    map[K]bool
 }
+
+func (s *orderedSet[K, V]) add(key K, value V) {
+	if s.has == nil {
+		s.has = map[K]bool{}
+	}
+	if !s.has[key] {
+		s.has[key], s.values = true, append(s.values, value)
+	}
+}
+
+func (a *Adoption) Policies() []config.DefaultPolicy { return a.policies.values }
+
+// Objects returns the Ingresses, routes, Gateways and ListenerSets that headgate serves as they are.
+func (a *Adoption) Objects() []*Object { return a.objects.values }
 
 func (a *Adoption) include(objects ...*Object) {
-	a.Objects = append(a.Objects, objects...)
 	for _, o := range objects {
-		a.included[o] = true
+		a.objects.add(o, o)
 	}
 }
 
 // The receiver may be nil.
-func (a *Adoption) Includes(o *Object) bool { return a != nil && a.included[o] }
+func (a *Adoption) Includes(o *Object) bool { return a != nil && a.objects.has[o] }
 
 // "" stands for the Ingresses without a class. The receiver may be nil.
 func (a *Adoption) servesClass(name string) bool {

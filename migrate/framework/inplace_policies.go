@@ -216,10 +216,7 @@ func (c *Conversion) withFingerprint(referrer *Object, toReplace claim.Replaced)
 }
 
 func (c *Conversion) addEntry(entry config.DefaultPolicy) {
-	if text := report.CompactJSON(entry); !c.Adoption.policyJSON[text] {
-		c.Adoption.policyJSON[text] = true
-		c.Adoption.Policies = append(c.Adoption.Policies, entry)
-	}
+	c.Adoption.policies.add(report.CompactJSON(entry), entry)
 }
 
 func appendUnique[T comparable](list []T, more ...T) []T {

@@ -100,7 +100,7 @@ func Convert(in *Input, products []Product, options Options) *Result {
 		settings: map[string]*settingRequest{}, grants: map[grant][]grantedReference{}, equivalents: map[claim.Key][]*Policy{},
 	}
 	if options.InPlace != nil {
-		r.Adoption = newAdoption()
+		r.Adoption = &Adoption{}
 	}
 	in.setAccepted(options.Accepted)
 	r.networkPolicies = in.NetworkPolicies(options.Members)
