@@ -339,7 +339,7 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w.putWithPolicies("Ingress a/canary", "check", "ingressClassName: headgate, rules: [{host: x.example, http: {paths: [{path: /, "+
 		"pathType: Prefix, backend: {service: {name: next, port: {number: 80}}}}]}}]", "canary: 'true'", "canary-weight: '50'")
 	w.expectRoutes("/ breaker:a/fast")
-	w.expectProblems("the canary gets no requests")
+	w.expectProblems("delete it, and Flagger will recreate it; until then the canary gets no requests")
 	w.putIngress("a/main", "/", "check")
 	w.expectRoutes("/ canary clients:a/check")
 

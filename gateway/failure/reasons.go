@@ -131,9 +131,10 @@ func accessReasons() []Description {
 			Advice:      "Check the annotations auth-tls-secret and auth-tls-match-cn.",
 		},
 		{
-			Reason: "firewall-denied", Class: Refusal, Statuses: "403",
+			Reason: "firewall-denied", Class: Refusal, Statuses: "400, 403, 413",
 			Explanation: "ModSecurity, or a rule in an included nginx file, denied the request",
-			Advice:      "Look up the rule in the proxy's journal, and check the annotation enable-owasp-core-rules.",
+			Advice: "Look up the rule in the proxy's journal, and check the annotation enable-owasp-core-rules. " +
+				"ModSecurity also rejects a body that it cannot parse, or that exceeds 12.5 MiB (128 KiB without file uploads).",
 		},
 		{
 			Reason: "plugin-denied", Class: Refusal, Statuses: "any",

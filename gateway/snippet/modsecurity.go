@@ -28,7 +28,8 @@ var (
 	chainAction = lazyregexp.New(`["',]\s*chain\b`)
 
 	// engineOption matches the directives that configure the engine instead of defining a rule.
-	engineOption = lazyregexp.New(
+	bodyLimitOption = lazyregexp.New(`(?i)^SecRequestBody(NoFiles)?Limit(Action)?$`)
+	engineOption    = lazyregexp.New(
 		`^sec(audit|debug|status|request|response|pcre|tmp|data|upload|argument|unicode|collection|marker|ruleremove|ruleupdatetarget)`)
 )
 
@@ -156,8 +157,11 @@ func explainUnsupportedSecDirective(d directive) error {
 	switch {
 	case blockingAction.MatchString(text) || swallowsRuleEngine:
 		return errors.New(customRulesAdvice)
+	case bodyLimitOption.MatchString(d.Name):
+		return harmlessError("the limits are fixed: blocking rejects a body over 12.5 MiB, or over 128 KiB without file uploads; " +
+			"for larger bodies, turn off ModSecurity on their path")
 	case engineOption.MatchString(strings.ToLower(d.Name)):
-		return harmlessError("the gateway's settings of ModSecurity hold for all paths; remove it")
+		return harmlessError("this setting of ModSecurity is fixed; remove it")
 	case passingAction.MatchString(text):
 		return harmlessError(customRulesAdvice)
 	default:

@@ -246,3 +246,12 @@ func FuzzTranslate(f *testing.F) {
 		}
 	})
 }
+
+func TestTheWarningStatesTheBodyLimitsOfModSecurity(t *testing.T) {
+	for _, text := range []string{"SecRequestBodyLimit 104857600", "SecRequestBodyNoFilesLimit 5242880"} {
+		found := translate(Ingress{ModSecurity: text, ModSecurityEnabled: true}).Findings
+		if len(found) != 1 || !strings.Contains(found[0].Message, "over 12.5 MiB, or over 128 KiB") {
+			t.Errorf("%s: got %v, want one finding with the fixed limits", text, found)
+		}
+	}
+}

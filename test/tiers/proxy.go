@@ -17,7 +17,9 @@ func proxyPiece() piece {
 	jobs := withOtherProxy(
 		job{pkg: "test/integration/proxies"},
 		// The installed ModSecurity module works only with the machine's own nginx.
-		except("test/e2e/failures", "TestReasonsOfTheGateway/firewall-denied"),
+		except("test/e2e/failures", `TestABodyOverTheLimitOfTheFirewall
+			TestReasonsOfTheGateway/firewall-denied TestReasonsOfTheGateway/firewall-json
+			TestReasonsOfTheGateway/firewall-chunk TestReasonsOfTheGateway/firewall-limit`),
 		job{pkg: "test/integration/applications"},
 		job{pkg: "test/e2e/intermediary"},
 		except(balancing, manyWorkersTest),

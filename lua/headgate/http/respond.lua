@@ -19,6 +19,10 @@ function _M.set_inspection_test(predicate)
     is_inspected = predicate
 end
 
+function _M.is_inspected()
+    return is_inspected()
+end
+
 --- nginx would replace the response by a 412. That can follow any status, because a plugin may change it to 200.
 function _M.ignore_preconditions(ngx)
     ngx.req.clear_header("If-Match")

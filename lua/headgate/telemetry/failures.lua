@@ -15,6 +15,8 @@ local NOT_HTTP = 9
 local SLOWEST_REFUSAL_SECONDS = 0.9
 -- If a client disconnects after waiting longer than this, the backend was probably too slow.
 local LONG_WAIT_SECONDS = 1
+-- ModSecurity accepts the size of any body below this. The headers, which $request_length includes, are never as large.
+local FIREWALL_BODY_BYTES = 128 * 1024
 
 -- The reason for each status that nginx generates when no endpoint is at fault. 0 means that no response was sent. 494 to 499 are
 -- nginx's internal codes.
@@ -114,6 +116,7 @@ end
 --   is_body_unsent     function(bytes_sent) says whether a try has left a part of the request's body unsent
 --   has_lost_login     function() says whether the last step of an NTLM login has missed the connection of its first step
 --   body_limit         function() returns the route's limit for a body of unknown length, in bytes, or nil
+--   is_inspected       function() says whether ModSecurity sees the request
 --   report             function(status, reason) adds the request to the report of failures; false or nil to report nothing
 function _M.new(deps)
     local ngx = deps.ngx
@@ -191,8 +194,17 @@ function _M.new(deps)
         return status == CLIENT_CLOSED and "client-closed" or "fixed-response"
     end
 
+    --- ModSecurity refuses a body only after it has arrived in full, whereas nginx refuses it before it ends.
+    local function firewall_refused_body(status)
+        local length = (status == 400 or status == 413) and deps.is_inspected() and tonumber(get("content_length"))
+        local least = status == 413 and FIREWALL_BODY_BYTES or 1
+        return length and length >= least and (tonumber(get("request_length")) or 0) > length
+    end
+
     local function nginx_reason(status)
-        if status == 400 and outcome.request_buffer_is_full() then
+        if firewall_refused_body(status) then
+            return "firewall-denied"
+        elseif status == 400 and outcome.request_buffer_is_full() then
             return "request-header-too-large"
         end
         local fallback = status >= 500 and "internal-error" or "bad-request"

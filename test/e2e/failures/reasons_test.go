@@ -120,6 +120,16 @@ func gatewayCases() []failureCase {
 			reason: "firewall-denied", status: 403, send: sendGETs("/app/.git/config", 1),
 			annotations: annotate("enable-modsecurity=true", "enable-owasp-core-rules=true", "modsecurity-snippet=SecRuleEngine On"),
 		},
+		{name: "firewall-json", reason: "firewall-denied", status: 400, annotations: blockingFirewall(), send: sendJSON(140 << 10)},
+		// nginx refuses these bodies before ModSecurity has seen them.
+		{
+			name: "firewall-chunk", reason: "bad-request", status: 400, annotations: blockingFirewall(),
+			send: sendRaw("POST", "Transfer-Encoding: chunked\r\n\r\nnonsense\r\n"),
+		},
+		{
+			name: "firewall-limit", reason: "body-too-large", status: 413, annotations: blockingFirewall(),
+			send: sendRaw("POST", "Content-Length: 99000000\r\nConnection: close\r\n\r\n"),
+		},
 		{reason: "plugin-denied", status: 402, plugin: "return { access = function(r) r:respond(402) end }"},
 		{reason: "plugin-failed", status: 500, plugin: `return { access = function() error("broken") end }`},
 		// The plugin fails in the response body, after the status 200 has been sent.
@@ -371,7 +381,7 @@ tracing: {endpoint: "http://`+collector.Address+`", share: 100%}`)
 
 	for _, c := range cases {
 		t.Run(c.id(), func(t *testing.T) {
-			if c.reason == "firewall-denied" {
+			if strings.HasPrefix(c.id(), "firewall-") {
 				needModSecurity(t)
 			}
 			g.awaitAccessLog(t, logLine{Host: c.host(), Reason: string(c.reason), Status: c.status})
@@ -382,6 +392,32 @@ tracing: {endpoint: "http://`+collector.Address+`", share: 100%}`)
 	}
 	if strings.Contains(g.Log.String(), secretQuery) { // sendGETs appends this query to every request
 		t.Error("the daemon has logged a query string")
+	}
+}
+
+// This body needs more space than the gateway of the other cases has.
+func TestABodyOverTheLimitOfTheFirewall(t *testing.T) {
+	needModSecurity(t)
+	t.Parallel()
+	g := newTestGateway(t, "")
+	c := failureCase{reason: "firewall-denied", status: 403, annotations: blockingFirewall()}
+	c.install(t, g)
+	g.Start()
+	g.Settle(t)
+	sendJSON(13<<20)(t, g, c.host())
+	g.awaitAccessLog(t, logLine{Host: c.host(), Reason: string(c.reason), Status: c.status})
+}
+
+func blockingFirewall() []string {
+	return annotate("enable-modsecurity=true", "modsecurity-snippet=SecRuleEngine On", "proxy-body-size=20m")
+}
+
+func sendJSON(size int) sender {
+	return func(t *testing.T, g *testGateway, host string) {
+		g.HTTPClient().Do(t.Context(), httpclient.Request{
+			Method: "POST", URL: "http://" + host + "/app", Header: []string{"Content-Type: application/json"},
+			Body: `{"a": "` + strings.Repeat("a", size) + `"}`,
+		})
 	}
 }
 

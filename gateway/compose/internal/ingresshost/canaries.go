@@ -173,7 +173,8 @@ func (ib *ingressBuild) checkCanaryAccessControl(c, main *candidate) bool {
 	mainHasAllAccessPolicies := protection.Includes(main.Version.PolicyAccessFingerprint, c.Version.PolicyAccessFingerprint)
 	if !mainHasAllAccessPolicies {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
-			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too",
+			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too, "+
+				"or, if Flagger has made this copy, delete it, and Flagger will recreate it",
 			main.Version.Key())).WithOutcome(problem.CanaryUnused))
 		return false
 	}

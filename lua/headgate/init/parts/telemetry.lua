@@ -15,6 +15,7 @@ local series_label = require "headgate.telemetry.series_label"
 local outcome = require "headgate.ffi.outcome"
 local request_fields = require "headgate.ffi.request_fields"
 local request_id = require "headgate.telemetry.request_id"
+local respond = require "headgate.http.respond"
 local route_policy = require "headgate.upstream.route_policy"
 local routing = require "headgate.init.parts.routing"
 local gateway_hosts = require "headgate.route.matching.hosts"
@@ -119,7 +120,7 @@ local failure_reports = config.metrics and failure_report.new({
 })
 local failure_tracker = failures.new({
     ngx = ngx, get = get_variable, lacks_source_port = lacks_source_port, is_body_unsent = balancing.is_body_unsent,
-    outcome = outcome, has_lost_login = balancing.logins.has_lost_connection,
+    outcome = outcome, has_lost_login = balancing.logins.has_lost_connection, is_inspected = respond.is_inspected,
     body_limit = function() return route_policy.parse_with_body_limit(get_variable("headgate_policy") or "").max_body end,
     report = failure_reports and failure_reports.add,
 })
