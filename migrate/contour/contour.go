@@ -18,6 +18,8 @@ const (
 	// kindContourDeployment holds Contour's configuration if the Gateway provisioner has installed Contour.
 	kindContourDeployment = "ContourDeployment"
 
+	affinityCookie = "X-Contour-Session-Affinity"
+
 	// httpsRedirectStatus is the status with which Envoy redirects to HTTPS.
 	httpsRedirectStatus = 301
 )
@@ -37,6 +39,7 @@ func Product() framework.Product {
 		},
 		Controllers: []string{annotationPrefix}, ClassNameHints: []string{defaultClass},
 		Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
+		TypicalValues:       typicalValues,
 		AccessControlValues: []string{"configInline", "existingConfigMap"},
 		Annotations:         []string{annotationPrefix},
 		Harmless:            []string{annotationPrefix + "max-*", annotationPrefix + "num-retries", annotationPrefix + "per-try-timeout"},

@@ -28,12 +28,12 @@ func (h *host) convertRoute(definingProxy *member, r *route) *framework.Rule {
 func (h *host) preserveStringPrefix(rule *framework.Rule, definingProxy *member, r *route) {
 	// If a host has both /app and /app/, the prefix /app has become an exact match, but must still get /apple.
 	wasPrefixInContour := r.kind == byPrefix || r.originalPrefix == r.path
-	if !wasPrefixInContour || strings.HasSuffix(r.path, "/") {
+	if !wasPrefixInContour {
 		return
 	}
 	// If the root includes an HTTPProxy of another namespace at /app, that namespace gets only /app and the paths below it, not /apple.
 	includedAt := definingProxy.conditions.path
-	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == includedAt
+	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == includedAt && !strings.HasSuffix(r.path, "/")
 	if isDelegatedPrefix {
 		r.field.Differs("%s", framework.PrefixDiffers(r.path, "go to other rules", "a delegated path must consist of whole segments"))
 		return
@@ -155,7 +155,7 @@ func convertRetryPolicy(rule *framework.Rule, policy framework.Field) {
 // A policy that asks only for attributes that headgate's session cookie already has needs no conversion.
 func (h *host) noteAffinityCookie(routeField framework.Field) {
 	headgateCookie := framework.Map{
-		"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax",
+		"name": affinityCookie, "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax",
 		"secure": h.virtualHost.Get("tls").Exists(),
 	}
 	for _, policy := range routeField.Get("cookieRewritePolicies").Items() {

@@ -21,6 +21,7 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 	for _, service := range services {
 		backend := h.backend(service)
 		h.convertBackendProtocol(service, backend, service.Get("protocol").Text())
+		h.reportIfRefusedExternalName(service)
 		if service.Get("mirror").Bool() {
 			mirror := &gatewayv1.HTTPRequestMirrorFilter{BackendRef: backend.BackendObjectReference}
 			if percent := service.Get("weight").Int(); percent > 0 { // The weight of a mirror is the percentage of requests that it gets.
@@ -34,6 +35,13 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
 	h.convertLoadBalancing(rule, r.field, "http")
+}
+
+func (c *converter) reportIfRefusedExternalName(ref framework.Field) {
+	service := c.Find("Service", ref.Object().Namespace, ref.Get("name").Text())
+	if service != nil && service.Get("spec.externalName").Exists() && c.hasConfiguration && !c.servesExternalNames {
+		ref.Differs("headgate serves this ExternalName Service, which Contour refuses because enableExternalNameService is off")
+	}
 }
 
 func backendHeaderFilters(service framework.Field, backend gatewayv1.HTTPBackendRef, namespace string) []gatewayv1.HTTPRouteFilter {
@@ -187,7 +195,7 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework
 	case "Random":
 		annotate(policy, "load-balance", "random")
 	case "Cookie":
-		rule.SessionPersistence = &gatewayv1.SessionPersistence{}
+		rule.SetSession(framework.Session{DefaultName: affinityCookie})
 	case "RequestHash":
 		policy.Differs("a route cannot balance by a hash of the request, so it uses round robin; " +
 			"to keep a client on one pod, set sessionPersistence, or sessionAffinity in the Service")

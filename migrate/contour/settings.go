@@ -11,9 +11,15 @@ import (
 	"headgate/migrate/framework"
 )
 
+var typicalValues = lazyregexp.New(`^(configInline\.(globalExtAuth|disablePermitInsecure|timeouts|policy)\b|` +
+	`contour\.(ingressClass|extraArgs|manageCRDs)\b|envoy\.service\.loadBalancerSourceRanges=)`)
+
 type settings struct {
-	disablePermitInsecure bool     // routes cannot opt out of the redirect to HTTPS
-	rootNamespaces        []string // the only namespaces that may have root HTTPProxies; nil allows all
+	isBehindProxy bool // Envoy takes the client IP from a load balancer
+	// hasConfiguration is set if the input has Contour's configuration, without which servesExternalNames is unknown.
+	hasConfiguration, servesExternalNames bool
+	disablePermitInsecure                 bool     // routes cannot opt out of the redirect to HTTPS
+	rootNamespaces                        []string // the only namespaces that may have root HTTPProxies; nil allows all
 	// globalAuth is the setting globalExtAuth: the authorization server for all hosts that do not name their own.
 	globalAuth                      framework.Field
 	requestHeaders, responseHeaders framework.Field
@@ -156,6 +162,7 @@ func (c *converter) readFlags(field framework.Field) {
 }
 
 func (c *converter) warnBehindLoadBalancer(field framework.Field, key string) {
+	c.isBehindProxy = true
 	field.Differs(
 		"Envoy runs behind a load balancer; if headgate will too, set trustedProxies and %s, "+
 			"or IP allowlists will check the load balancer's address", key)
@@ -168,7 +175,7 @@ func (c *converter) setGlobalAuth(auth framework.Field) {
 		c.globalAuth = auth
 		return
 	}
-	auth.MarkConverted()
+	auth.MarkConverted() // It equals the first, which is converted, or else all routes fail closed.
 	if !reflect.DeepEqual(first.Peek(), auth.Peek()) {
 		c.CloseAll(auth,
 			"%s names a different authorization server, and it is unknown which routes use which server; convert one installation at a time",
@@ -182,6 +189,8 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 	if get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() {
 		c.disablePermitInsecure = true
 	}
+	c.hasConfiguration = c.hasConfiguration || config.Exists()
+	c.servesExternalNames = c.servesExternalNames || config.Get("enableExternalNameService").Bool()
 	if auth := config.Get("globalExtAuth"); len(auth.Keys()) > 0 {
 		c.setGlobalAuth(auth)
 	}
@@ -213,7 +222,7 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 	controllerOnlyKeys := []string{
 		"incluster", "kubeconfig", "kubernetesClientQPS", "kubernetesClientBurst", "server", "xdsServer", "gateway", "leaderelection",
 		"debug", "health", "metrics",
-		"envoy-service-name", "envoy-service-namespace", "ingress-status-address", "ingress", "enableExternalNameService", "featureFlags",
+		"envoy-service-name", "envoy-service-namespace", "ingress-status-address", "ingress", "featureFlags",
 	}
 	for _, key := range config.Keys() {
 		isAccessLogKey := strings.HasPrefix(key, "accesslog-") || key == "json-fields"

@@ -49,7 +49,7 @@ func (c conversion) responseBody(f framework.Field) string {
 }
 
 func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
-	f.Key("type").MarkConverted()
+	f.Key("type").MarkConverted() // The field inline or valueRef says the same.
 	ref := f.Key("valueRef")
 	if !ref.Exists() {
 		return f.Key("inline").Text()

@@ -1,6 +1,7 @@
 package envoygateway
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -23,7 +24,7 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 		f.Differs("requests without a valid token are refused")
 	}
 	for i, provider := range spec.Get("jwt.providers").Items() {
-		provider.Key("name").MarkConverted()
+		provider.Key("name").MarkConverted() // Only authorization rules refer to it.
 		if oidc.Exists() {
 			acceptIDToken(provider, oidc)
 		} else {
@@ -59,21 +60,22 @@ func (c conversion) oidcMethod(section framework.Field) framework.Map {
 		"clientID": clientID, "clientSecret": c.secretKey(section.Key("clientSecret"), "client-secret"),
 	})
 	section.Key("redirectURL").
-		Note("register https://HOST/.headgate/callback as the redirect URL at the provider; " +
-			"headgate redirects browsers with status 303, and its logout path is /.headgate/logout")
-	section.Key("logoutPath").MarkConverted()
+		Differs("logins fail until you register https://HOST/.headgate/callback as the redirect URL at the provider; " +
+			"headgate redirects browsers with status 303")
+	logout := section.Key("logoutPath")
+	logout.Differs("%s does not end the session; link to /.headgate/logout instead", cmp.Or(logout.Text(), "/logout"))
 	for _, name := range []string{"passThroughAuthHeader", "disableTokenEncryption"} {
 		acceptIfValue(section.Key(name), false)
 	}
 	acceptIfValue(section.Key("refreshToken"), true)
 	for _, name := range []string{"cookieConfig", "csrfTokenTTL"} {
 		if cookies := section.Key(name); cookies.Exists() {
-			cookies.Note("this setting is left out; headgate uses its own cookies")
+			cookies.Differs("this setting is left out; headgate uses its own cookies")
 		}
 	}
 	for _, name := range []string{"authorizationEndpoint", "tokenEndpoint", "endSessionEndpoint"} {
 		if endpoint := section.Key("provider").Key(name); endpoint.Exists() {
-			endpoint.Note("this endpoint is left out; headgate gets it from the issuer by OIDC discovery")
+			endpoint.Differs("this endpoint is left out; headgate gets it from the issuer by OIDC discovery")
 		}
 	}
 	login := withoutEmpty(framework.Map{
@@ -89,7 +91,7 @@ func (c conversion) oidcMethod(section framework.Field) framework.Map {
 // A provider that only reads the login's ID token needs no conversion, because headgate's login provides these claims anyway. Any other
 // provider fails closed.
 func acceptIDToken(provider, login framework.Field) {
-	provider.Key("remoteJWKS").MarkConverted()
+	provider.Key("remoteJWKS").MarkConverted() // The login verifies the token with the keys of the same issuer.
 	if !providerReadsIDToken(provider, login) {
 		provider.FailClosed("together with oidc, a JWT provider is converted only if it reads the ID token's cookie, has the same issuer, " +
 			"and has clientID as its audience")
@@ -180,7 +182,7 @@ func convertTokenSources(extractFrom framework.Field) (tokenSources []string) {
 		extractFrom.Key("params").Differs("a token in the query is not read, so such requests get 401")
 	}
 	if !extractFrom.Exists() { // By default, Envoy also looks in the query.
-		extractFrom.Note("unlike Envoy, headgate does not read a token from the query parameter access_token")
+		extractFrom.Differs("unlike Envoy, headgate does not read a token from the query parameter access_token")
 	} else if len(tokenSources) == 0 {
 		extractFrom.FailClosed("headgate reads tokens only from headers and cookies; name a header or a cookie")
 	}
@@ -198,7 +200,7 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 	// onlyNetworks stays true if all Allow rules consist only of networks. The simpler `clients` block can then express them.
 	onlyNetworks := true
 	for _, rule := range authorization.Key("rules").Items() {
-		rule.Key("name").MarkConverted()
+		rule.Key("name").MarkConverted() // It appears only in logs.
 		cidrs := rule.Get("principal.clientCIDRs").Texts()
 		if len(cidrs) > 0 && slices.ContainsFunc(r.Gateways, c.clientIPMayDiffer) {
 			rule.FailClosed("headgate may determine a different client IP than Envoy does; " +
@@ -284,7 +286,7 @@ func requiredClaims(principal framework.Field) map[string][]string {
 		claims["scope"] = scopes
 	}
 	for _, claim := range principal.Key("claims").Items() {
-		claim.Key("valueType").MarkConverted()
+		claim.Key("valueType").MarkConverted() // headgate compares both a string and the items of a list.
 		name := claim.Key("name").Text()
 		values := claim.Key("values").Texts()
 		// In these three cases, the converted claim would admit more clients than the original.

@@ -19,8 +19,11 @@ const (
 )
 
 func (c conversion) convertClientTraffic(spec framework.Field, t framework.Target) {
-	skipTuningFields(spec, "tcpKeepalive http2 tls.alpnProtocols connection.bufferLimit connection.maxAcceptPerSocketEvent "+
+	skipTuningFields(spec, "tcpKeepalive http2 connection.bufferLimit connection.maxAcceptPerSocketEvent "+
 		"timeout.tcp.tlsHandshakeTimeout timeout.tcp.connectionInspectionTimeout")
+	if f := spec.Get("tls.alpnProtocols"); f.Exists() && (!slices.Contains(f.Texts(), "h2") || !slices.Contains(f.Texts(), "http/1.1")) {
+		f.Differs("headgate offers both HTTP/2 and HTTP/1.1 for all hostnames")
+	}
 	if f := spec.Key("http3"); f.Exists() {
 		f.Note("HTTP/3 is not converted, so clients use HTTP/2; to offer HTTP/3, run OpenResty and set listeners.http3")
 	}

@@ -298,6 +298,7 @@ func (s policyStack) get(path string) framework.Field {
 func (c conversion) checkGrant(ref framework.Field, kind string) (namespace string, ok bool) {
 	from := ref.Object()
 	name := ref.Key("name").Text()
+	// The caller knows the kind, and each kind has one group.
 	ref.Key("group").MarkConverted()
 	ref.Key("kind").MarkConverted()
 	namespace = cmp.Or(ref.Key("namespace").Text(), from.Namespace)

@@ -71,6 +71,8 @@ func setFrontendValidation(clientValidation framework.Field, target framework.Ta
 	}
 }
 
+// These fields configure Envoy's pods, or choose who balances the requests. The last four only prepare features that a policy must turn on,
+// and such a policy fails closed.
 func skipDeploymentFields(spec framework.Field) {
 	for name := range strings.FieldsSeq(`provider logging telemetry concurrency shutdown routingType mergeBackends mergeType
 		lua luaValidation dynamicModules geoIP`) {

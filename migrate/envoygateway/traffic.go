@@ -103,7 +103,7 @@ var compressorPath = lazyregexp.New(`http_filters\[\?\(@\.name ?== ?["']envoy\.f
 // A patch that does more than tune compression stays unmarked, so that the affected routes fail closed.
 func acceptCompressorPatches(spec framework.Field) {
 	acceptIfValue(spec.Key("type"), "JSONPatch")
-	spec.Key("priority").MarkConverted()
+	spec.Key("priority").MarkConverted() // It only orders the patches.
 	for _, patch := range spec.Key("jsonPatches").Items() {
 		operation := patch.Key("operation")
 		path, _ := operation.Key("jsonPath").Peek().(string)
@@ -211,13 +211,32 @@ func convertLoadBalancer(f framework.Field, r *framework.Route, rule *framework.
 	case method != "":
 		annotate(f, "load-balance", method)
 	case hash.Key("type").Text() == "Cookie" && r.IsHTTP():
-		hash.Note("headgate uses its own cookie to keep a client on the same pod")
-		rule.SessionPersistence = cmp.Or(rule.SessionPersistence, &gatewayv1.SessionPersistence{})
+		convertCookieHash(hash, rule)
 	default:
 		f.Differs("headgate uses round robin instead; to keep a client on one pod, set sessionPersistence, or sessionAffinity in the Service")
 	}
 	if window := f.Get("slowStart.window"); window.Exists() {
 		annotate(window, "slow-start", window.Text())
+	}
+}
+
+// Envoy sets the cookie only if it has a ttl. Otherwise the cookie is the application's, and headgate must not overwrite it.
+func convertCookieHash(hash framework.Field, rule *framework.Rule) {
+	hash.Note("headgate uses its own cookie to keep a client on the same pod")
+	name, ttl := hash.Get("cookie.name").Text(), hash.Get("cookie.ttl")
+	session := framework.Session{DefaultName: "hash of " + name, Lifetime: ttl.Duration()}
+	if ttl.Exists() {
+		session.Name = name
+	} else if name != "" {
+		hash.Differs("headgate does not choose the pod by the application's cookie %s, so clients must also send headgate's cookie", name)
+	}
+	attributes := map[string]string{}
+	for attribute, value := range hash.Get("cookie.attributes").TextMap() {
+		attributes[strings.ToLower(attribute)] = value
+	}
+	framework.CheckCookieAttributes(hash, attributes["domain"], attributes["samesite"])
+	if rule.SessionPersistence == nil {
+		rule.SetSession(session)
 	}
 }
 
@@ -305,7 +324,7 @@ func (c conversion) errorPages(f framework.Field) map[string]string {
 			continue
 		}
 		for _, code := range item.Get("match.statusCodes").Items() {
-			code.Key("type").MarkConverted()
+			code.Key("type").MarkConverted() // The field value or range says the same.
 			status := code.Key("value").Text()
 			start := code.Get("range.start").Int()
 

@@ -122,6 +122,7 @@ func (c *Conversion) assignVerdicts() {
 		c.reviewNetworkPolicies(r)
 	}
 	c.closeUnprotectedDuplicates()
+	c.nameFoldersExactly()
 	c.expandStringPrefixes()
 	c.reportSourcesWithoutRoutes(used)
 }

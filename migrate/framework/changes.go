@@ -14,6 +14,8 @@ type settingRequest struct {
 	from   Field
 	key    string
 	values []string
+	// ifRejected, if not empty, replaces the general warning about an invalid value.
+	ifRejected []func()
 }
 
 // RequestSetting requests a setting in headgate.yaml, on behalf of the input field `from`. applySettings writes it later. If the value is
@@ -29,10 +31,18 @@ func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 		merged := slices.Concat(first.values, values)
 		slices.Sort(merged)
 		first.values = slices.Compact(merged)
-		c.pendingSettings = append(c.pendingSettings, first) // The shorter list may have been written already, so write it again.
+		if !slices.Contains(c.pendingSettings, first) { // The shorter list has been written already.
+			c.pendingSettings = append(c.pendingSettings, first)
+		}
 	case !slices.Equal(first.values, values):
 		from.Differs("%s in headgate.yaml applies to all Gateways, and already has a different value from %s", key, first.from.origin())
 	}
+}
+
+// RequestSettingOr is like RequestSetting, but calls ifRejected instead of adding a warning if the value is invalid.
+func (c *Conversion) RequestSettingOr(from Field, key, value string, ifRejected func()) {
+	c.RequestSetting(from, key, value)
+	c.settings[key].ifRejected = append(c.settings[key].ifRejected, ifRejected)
 }
 
 // Some keys are valid only after other keys have been set. So the loop retries the rejected requests for as long as each pass makes the
@@ -46,7 +56,12 @@ func (c *Conversion) applySettings() {
 		})
 	}
 	for _, request := range c.pendingSettings {
-		request.from.Differs("this value is not valid for headgate's key %s; pass --set %[1]s=VALUE", request.key)
+		for _, report := range request.ifRejected {
+			report()
+		}
+		if len(request.ifRejected) == 0 {
+			request.from.Differs("this value is not valid for headgate's key %s; pass --set %[1]s=VALUE", request.key)
+		}
 	}
 	c.pendingSettings = nil
 }

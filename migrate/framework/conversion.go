@@ -176,84 +176,6 @@ func (c *Conversion) Workloads() []*Object {
 	})
 }
 
-// Values returns the Helm values of each release that installs the product. As with workloads, the report does not list unread values.
-func (c *Conversion) Values() []Field {
-	if c.helmValues != nil {
-		return c.helmValues
-	}
-	c.helmValues = []Field{}                     // not nil, so that an empty result is cached too
-	for _, o := range c.Objects("HelmRelease") { // Flux
-		c.addReleaseValues(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
-	}
-	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) { // k3s
-		chart := o.Get("spec.chart").peekText()
-		// A chart that ships with k3s has a URL with a version in the file name, so use the object's name as the chart's name instead.
-		if chart == "" || strings.Contains(chart, "/static/charts/") {
-			chart = o.Name
-		}
-		c.addReleaseValues(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
-	}
-	for _, o := range c.Objects("Application") { // Argo CD
-		for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
-			chart := source.Key("chart").peekText()
-			c.addReleaseValues(chart, source.Get("helm.valueFiles"), source.Get("helm.valuesObject"), source.Get("helm.values"))
-		}
-	}
-	return c.helmValues
-}
-
-// externalValues is the field that references further values in files or ConfigMaps. inlineValues lists the fields that may hold the values
-// themselves, and the first that exists is used.
-func (c *Conversion) addReleaseValues(chartReference string, externalValues Field, inlineValues ...Field) {
-	fileName := chartReference[strings.LastIndexByte(chartReference, '/')+1:]
-	chart, _, _ := strings.Cut(fileName, ".tgz")
-	release := externalValues.object // A Field knows its object even if the field itself is missing.
-	// A release can install the product through one of the product's own charts, or through a parent chart that includes one. For example,
-	// Kong's parent chart "ingress" includes the chart "kong", and keeps the values for it under the key "gateway".
-	subchartKey, hasParentChartName := c.product.ValuesKeyByParentChart[chart]
-	// Any vendor may have a chart named "ingress". So the release's manifest must also mention the product's chart, such as "kong".
-	isParentChart := hasParentChartName && containsAny(report.CompactJSON(release.value), c.product.Charts)
-	if !isParentChart && !slices.Contains(c.product.Charts, chart) {
-		return
-	}
-	// The migration cannot read external values. They may restrict access, so all routes are closed, except in two harmless cases:
-	//   - The input is a live cluster (RunsInCluster). It has the objects that the chart has generated from those values.
-	//   - The product is configured only through custom resources, and its chart merely installs it. The sign of such a product is that it
-	//     defines no annotations.
-	hasExternalValues := len(externalValues.Items()) > 0
-	chartOnlyInstalls := len(c.product.Annotations) == 0
-	if hasExternalValues && !c.RunsInCluster() && !chartOnlyInstalls {
-		c.CloseAll(externalValues,
-			"these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
-				"or give the output of 'helm template' in place of the release")
-	}
-	valuesField := inlineValues[0]
-	if at := slices.IndexFunc(inlineValues, Field.Exists); at >= 0 {
-		valuesField = inlineValues[at]
-	}
-	productValues := valuesField.YAML()
-	if isParentChart {
-		productValues = productValues.Key(subchartKey)
-	}
-	c.helmValues = append(c.helmValues, productValues)
-}
-
-func (c *Conversion) chartOf(release *Object) string {
-	ref := release.Get("spec.chartRef")
-	name := ref.Key("name").peekText()
-	// A release names its chart either directly in spec.chart, or through a chartRef to an OCIRepository. That object can have any name. If it
-	// is not named like one of the product's charts, its URL tells which chart it holds.
-	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), release.Namespace), name)
-	if source != nil && !slices.Contains(c.product.Charts, name) {
-		return source.Get("spec.url").peekText()
-	}
-	// If the input lacks the OCIRepository, guess: a release that is named like the product's chart probably installs it.
-	if ref.Exists() && slices.Contains(c.product.Charts, release.Name) {
-		return release.Name
-	}
-	return cmp.Or(release.Get("spec.chart.spec.chart").peekText(), name)
-}
-
 // Installs reports whether the input shows how the product is installed, and not only its routes. Files do so if they contain a workload or
 // a Helm release of the product. A live cluster always does, because the migration sees everything that is installed there.
 func (in *Input) Installs(p Product) bool {
@@ -295,6 +217,12 @@ func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.
 func (c *Conversion) CloseAll(at Field, format string, args ...any) {
 	at.FailClosed(format, args...)
+	c.affectsAllRoutes = append(c.affectsAllRoutes, at)
+}
+
+// DifferAll makes all routes of the product count as different. It is for a setting of the installation that clients or pods would miss.
+func (c *Conversion) DifferAll(at Field, format string, args ...any) {
+	at.Differs(format, args...)
 	c.affectsAllRoutes = append(c.affectsAllRoutes, at)
 }
 

@@ -58,7 +58,7 @@ func (c *Conversion) copyGatewayAPI() {
 			c.owners[o] = c
 			g.listenerSets = append(g.listenerSets, o)
 			g.From = append(g.From, o.Field) // Findings about the ListenerSet also affect the Gateway.
-			o.Key("spec").MarkConverted()
+			o.Key("spec").MarkConverted()    // The spec has only parentRef and listeners, which are copied.
 			var listeners []gatewayv1.Listener
 			servedSpec(o).Key("listeners").Decode(&listeners)
 			dropCoreGroup(listeners)
@@ -139,7 +139,7 @@ func (c *Conversion) copyRoute(o *Object) {
 	}
 	for _, f := range missingParents {
 		if len(r.Parents) > 0 {
-			f.Note("this Gateway is not in the input, so the copy of the route does not refer to it")
+			f.Differs("this Gateway is not in the input, so the copy of the route does not refer to it")
 			continue
 		}
 		f.Differs("this Gateway is not in the input, so its access control is unknown; the route gets new listeners on ports 80 and 443")
@@ -305,7 +305,7 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 		return nil
 	}
 	for _, name := range []string{"targetRef", "targetRefs", "targetSelectors"} {
-		o.Key("spec").Key(name).MarkConverted()
+		o.Key("spec").Key(name).MarkConverted() // foreignPolicy has read them.
 	}
 	for _, t := range policy.Targets {
 		isTarget := func(candidate *Object) bool { return matchesPolicyTarget(t, o.Namespace, candidate) }

@@ -102,10 +102,14 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 func (c *Conversion) FindReplacementServices(values Field) []*Object {
 	release := releaseName(values.object)
 	namespace := targetNamespace(values.object)
+	names := c.product.Charts
+	if override := values.Key("nameOverride").peekText(); override != "" {
+		names = []string{override}
+	}
 	// The chart is not rendered, so the labels of the proxy's pods must be guessed from the values and from the name of the product's chart.
 	// A selector matches those pods if it has the label app.kubernetes.io/name, and if each label in it has one of the values below.
 	possibleValuesByLabel := map[string][]string{
-		"app.kubernetes.io/name":      {cmp.Or(values.Key("nameOverride").peekText(), c.product.Charts[0])},
+		"app.kubernetes.io/name":      names,
 		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").peekText(), release+"-"+namespace)},
 		"app.kubernetes.io/component": {"app", "envoy"}, // "app" in Kong's chart, and "envoy" in Contour's
 	}

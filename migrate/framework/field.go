@@ -211,7 +211,8 @@ func (f Field) Decode(into any) bool {
 	return err == nil
 }
 
-// Note adds an informational finding to the migration report. The field's routes still count as fully converted.
+// Note adds an informational finding to the migration report. The field's routes still count as fully converted, so use Differs if a
+// request that worked gets another result, a pod gets other data, or a CA gets other names.
 func (f Field) Note(format string, args ...any) {
 	f.addFinding(report.Alike, fmt.Sprintf(format, args...))
 }

@@ -1,8 +1,10 @@
 package framework
 
 import (
+	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
@@ -30,6 +32,14 @@ func ReplacePath(with string) *gatewayv1.HTTPPathModifier {
 	return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: &with}
 }
 
+// RedirectPath returns the path of a redirect to a fixed URL. headgate appends the request's query unless the path has a "?".
+func RedirectPath(path string) *gatewayv1.HTTPPathModifier {
+	if !strings.ContainsAny(path, "?#") {
+		path = cmp.Or(path, "/") + "?"
+	}
+	return ReplacePath(path)
+}
+
 // As converts strings to a string type of Gateway API, as in As[gatewayv1.Hostname](hosts).
 func As[T ~string](texts []string) (all []T) {
 	for _, text := range texts {
@@ -45,6 +55,16 @@ func OnlyHeaders(names []string) []string {
 		return []string{"X-None"}
 	}
 	return names
+}
+
+// CheckAuthTimeout reports how long the old gateway has waited for an authorization server, because headgate's timeout is fixed.
+func CheckAuthTimeout(at Field, timeout time.Duration) {
+	const fixed, message = 10 * time.Second, "headgate waits %s for the authorization server"
+	if timeout > fixed {
+		at.Differs(message, fixed)
+	} else if at.Exists() {
+		at.Note(message, fixed)
+	}
 }
 
 func (r *Rule) SetRetry(sourceField Field, attempts int, codes []int) {

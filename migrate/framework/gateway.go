@@ -233,7 +233,8 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 		listenerKey := fmt.Sprint(l.Port, l.Protocol, host)
 		g.certificateByListener[listenerKey] = cmp.Or(g.certificateByListener[listenerKey], l.Secret)
 		if g.certificateByListener[listenerKey] != l.Secret {
-			r.Source.Get("metadata.name").Note("Secret %s is not used, because the same listener already has the certificate %s from another route",
+			r.Source.Get("metadata.name").Differs(
+				"Secret %s is not used, because the same listener already has the certificate %s from another route",
 				l.Secret, g.certificateByListener[listenerKey])
 		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, l.Secret))
@@ -243,12 +244,26 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 				Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
 			return
 		}
-		settingKey := "acme.domains"
-		if strings.HasPrefix(host, "*") {
-			settingKey = "acme.wildcards"
-		}
-		c.RequestSetting(r.Source.Get("metadata.name"), settingKey, host)
+		c.requestCertificate(r.Source.Get(wholeObjectPath), host, l.Wildcard)
 		g.layout.Listen(l.Port, l.Protocol, host, nil) // without a Secret, because ACME provides the certificate
+	}
+}
+
+func (c *Conversion) requestCertificate(from Field, host, wildcard string) {
+	const remedy = "pass your DNS provider with --set acme.dns.acmeSh.provider=dns_NAME --set acme.dns.acmeSh.credentialsFile=FILE, " +
+		"and convert again (docs/applications/wildcard-certificates.md)"
+	if strings.HasPrefix(host, "*") {
+		c.RequestSettingOr(from, "acme.wildcards", host, func() {
+			from.Differs("it gets no certificate, because headgate cannot order %s; %s", host, remedy)
+		})
+		return
+	}
+	c.RequestSetting(from, "acme.domains", host)
+	if wildcard != "" {
+		c.RequestSettingOr(from, "acme.wildcards", wildcard, func() {
+			from.Differs("headgate cannot order %s, and would order a certificate for each hostname instead, "+
+				"so the hostnames would become public in the CA's logs, for good; to avoid that, %s", wildcard, remedy)
+		})
 	}
 }
 

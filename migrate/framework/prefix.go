@@ -134,7 +134,7 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 			obstacle = "a regular expression for them would take precedence over " + otherRegex
 		}
 	}
-	if slices.ContainsFunc(rule.Filters, replacesPrefix) {
+	if rule.replacesPrefix() {
 		obstacle = WholeSegments
 	}
 	return pattern, obstacle
@@ -179,12 +179,16 @@ func LiteralPrefix(pattern string) string {
 	return lead
 }
 
-func replacesPrefix(f gatewayv1.HTTPRouteFilter) bool {
-	var path *gatewayv1.HTTPPathModifier
+func pathModifierOf(f gatewayv1.HTTPRouteFilter) *gatewayv1.HTTPPathModifier {
 	if f.URLRewrite != nil {
-		path = f.URLRewrite.Path
+		return f.URLRewrite.Path
 	} else if f.RequestRedirect != nil {
-		path = f.RequestRedirect.Path
+		return f.RequestRedirect.Path
 	}
+	return nil
+}
+
+func replacesPrefix(f gatewayv1.HTTPRouteFilter) bool {
+	path := pathModifierOf(f)
 	return path != nil && path.ReplacePrefixMatch != nil
 }

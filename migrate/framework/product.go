@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/lazyregexp"
 )
 
 // Map is a JSON object within a manifest.
@@ -34,6 +35,10 @@ type Product struct {
 	// ValuesKeyByParentChart maps each Helm chart that includes one of Charts as a subchart to the key that holds the subchart's values.
 	// For example, Kong's chart "ingress" has the values of the chart "kong" under the key "gateway".
 	ValuesKeyByParentChart map[string]string
+	// TypicalValues matches a setting by which the chart's values can be recognized under another name, written as "ports.web.port=80".
+	TypicalValues *lazyregexp.Regexp
+	// ChartDefaults, if set, returns the values in which a distribution's chart differs from the official one.
+	ChartDefaults func(chart string, values Field) Map
 	// AccessControlValues are the prefixes of the chart values that can restrict access.
 	AccessControlValues []string
 	// ReadsSourceRanges is set if Convert handles loadBalancerSourceRanges itself.

@@ -56,6 +56,8 @@ type Rule struct {
 	From     []Field
 	// StringPrefix holds the original path if the product compares prefixes as strings, so that /admin also matches /admin.php.
 	StringPrefix string
+	// Session is the zero value unless the converter has called SetSession.
+	Session Session
 	// Extensions are the ExtensionRef filters of a rule in a copied route. The converter must mark the Field of each as converted, or else
 	// the rule fails closed.
 	Extensions []Extension
@@ -79,6 +81,8 @@ type Listener struct {
 	Secret snapshot.Key
 	// With Passthrough, the backend terminates TLS. With ACME, headgate orders the certificate.
 	Passthrough, ACME bool
+	// Wildcard is the name of the certificate to order, if the old gateway served the host with a wildcard.
+	Wildcard string
 	// Gateway selects one of the generated Gateways by the suffix of its name, such as "internal". "" selects the main one.
 	Gateway string
 }

@@ -121,6 +121,9 @@ func (r *run) findProductsInUse(products []Product) []*Conversion {
 		isOnlyProduct := len(products) == 1
 		c.servesClassless = servesIngresses && isOnlyProduct
 		c.addChartObjects()
+		for _, values := range r.in.UnclaimedValues(p) {
+			c.RequireReview(values, UnclaimedValuesMessage, p.Name)
+		}
 		if c.productInUse() {
 			found = append(found, c)
 			r.Products = append(r.Products, p)
@@ -151,6 +154,7 @@ func (c *Conversion) convertProduct() {
 	c.applySettings()
 	c.assignVerdicts()
 	c.attachChecksToGateways()
+	c.scopeSessions()
 	if c.options.InPlace != nil {
 		c.adopt(textsBeforeConversion)
 	}

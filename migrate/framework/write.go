@@ -29,6 +29,7 @@ const ClosedPolicy = "not-converted"
 // an annotation on that object.
 type routePart struct {
 	rules      []*Rule
+	originals  []*Rule // originals[i] is the rule of the route that rules[i] was made from
 	policies   []*Policy
 	matchCount int
 }
@@ -58,25 +59,25 @@ func (r *Route) split() (parts []*routePart) {
 			if annotationPolicies != nil {
 				rule.Policies = nil
 			}
-			parts = addToFittingPart(parts, &rule, annotationPolicies)
+			parts = addToFittingPart(parts, &rule, original, annotationPolicies)
 		}
 	}
 	return parts
 }
 
-func addToFittingPart(parts []*routePart, rule *Rule, policies []*Policy) []*routePart {
+func addToFittingPart(parts []*routePart, rule, original *Rule, policies []*Policy) []*routePart {
 	const maxMatchesPerRoute = 128 // Gateway API's limit for all rules together
 	// The API server gives each rule without matches one default match, which matchCount does not include. Leave room for one per rule.
 	const maxMatchesPerPart = maxMatchesPerRoute - MaxRules
 	for _, p := range parts {
 		hasRoom := len(p.rules) < MaxRules && p.matchCount+len(rule.Matches) <= maxMatchesPerPart
 		if hasRoom && slices.Equal(p.policies, policies) {
-			p.rules = append(p.rules, rule)
+			p.rules, p.originals = append(p.rules, rule), append(p.originals, original)
 			p.matchCount += len(rule.Matches)
 			return parts
 		}
 	}
-	return append(parts, &routePart{rules: []*Rule{rule}, policies: policies, matchCount: len(rule.Matches)})
+	return append(parts, &routePart{rules: []*Rule{rule}, originals: []*Rule{original}, policies: policies, matchCount: len(rule.Matches)})
 }
 
 func (c *Conversion) writeRoute(r *Route) {

@@ -64,6 +64,8 @@ type Files struct {
 	faults    []snapshot.Fault
 	// releases includes those that the input drops because another one has the same name.
 	releases []*framework.Object
+	// isAssumedValues holds the files from which a release was made up.
+	isAssumedValues map[string]bool
 	// referenced holds the files that serve as patches, as data or as the values of a release.
 	referenced     map[string]bool
 	encryptedNames map[string]bool // of Secrets and ConfigMaps
@@ -137,7 +139,7 @@ func (f *Files) AddUnreadable(name, reason string) {
 func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	f.input = in
 	f.documents, f.releases, f.nextPlaceholder = nil, nil, 0
-	f.referenced, f.encryptedNames = map[string]bool{}, map[string]bool{}
+	f.referenced, f.isAssumedValues, f.encryptedNames = map[string]bool{}, map[string]bool{}, map[string]bool{}
 	collector := &findingCollector{}
 	collector.merge(f.unreadable)
 	for _, folder := range f.SkippedFolders {

@@ -42,6 +42,32 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 	}
 }
 
+// ReportUnclaimedValues adds a finding for each file that no release uses, although it resembles the values of a product's chart. Call it
+// after AddUnreferencedValues.
+func (f *Files) ReportUnclaimedValues(in *framework.Input, products []framework.Product) {
+	if f.WithCluster { // The cluster has what these values have installed.
+		return
+	}
+	for _, file := range f.addedFiles {
+		var values framework.Map
+		isUnused := !f.referenced[file] && !f.isAssumedValues[file] && !apiVersionLine.Match(f.content[file])
+		if !isUnused || yamldoc.UnmarshalValues(f.content[file], &values) != nil {
+			continue
+		}
+		for _, p := range products {
+			if p.ResemblesValues(values) && !f.isRendered(in, p, file) {
+				f.addFinding(report.Different, f.displayName(file), framework.UnclaimedValuesMessage, p.Name)
+			}
+		}
+	}
+}
+
+// isRendered reports whether a file has the usual name for the values of a product whose workload is in the input.
+func (f *Files) isRendered(in *framework.Input, p framework.Product, file string) bool {
+	hasFile := func(r looseRelease) bool { return slices.Contains(r.valuesFiles, file) }
+	return in.Installs(p) && len(in.Releases(p)) == 0 && slices.ContainsFunc(f.findValuesByName(p.Charts[0], nil), hasFile)
+}
+
 // AddWrapperCharts adds a release for each chart that has the product's chart as a dependency.
 func (f *Files) AddWrapperCharts(p framework.Product) { f.addLooseReleases(p, f.findWrappers(p)) }
 
@@ -150,6 +176,7 @@ func (f *Files) addLooseRelease(p framework.Product, r looseRelease) {
 	for _, file := range r.valuesFiles {
 		name := f.displayName(file)
 		names = append(names, name)
+		f.isAssumedValues[file] = true
 		var values framework.Map
 		if content, found := f.load(file); found && yamldoc.UnmarshalValues(f.substitute(content), &values) == nil {
 			layers[name] = values

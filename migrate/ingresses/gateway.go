@@ -80,6 +80,8 @@ func (t *translation) listFindings(result *framework.Result) {
 				continue // the caller of newClosedField has already listed it
 			case f.Level == verdict.Closed:
 				t.Closed = append(t.Closed, line)
+			case f.Level == verdict.Different:
+				t.Lost = append(t.Lost, line)
 			case f.Level != verdict.NotServed:
 				t.Notes = append(t.Notes, line)
 			}

@@ -217,3 +217,29 @@ func TestDifferencesOfRequestBodiesAreListed(t *testing.T) {
 		t.Errorf("the explicit size limit should be listed as lost: %q", m.Lost)
 	}
 }
+
+func TestASessionKeepsItsScope(t *testing.T) {
+	sticky := func(name, path string) *snapshot.Ingress {
+		return newIngress(t, name, "a.test", path, "affinity", "cookie", "session-cookie-name", "pod")
+	}
+	twoPaths := sticky("page", "/")
+	paths := &twoPaths.Spec.Rules[0].HTTP.Paths
+	*paths = append(*paths, sticky("socket", "/socket").Spec.Rules[0].HTTP.Paths...)
+	for _, c := range []struct {
+		name      string
+		input     []*snapshot.Ingress
+		wantNamed int // the rules whose cookie is still named "pod"
+		wantSplit bool
+	}{
+		{"one Ingress", []*snapshot.Ingress{twoPaths}, 2, false},
+		{"two Ingresses with one cookie", []*snapshot.Ingress{sticky("page", "/"), sticky("socket", "/socket")}, 1, true},
+		{"two Ingresses whose cookies have separate paths", []*snapshot.Ingress{sticky("a", "/a"), sticky("b", "/b")}, 1, false},
+	} {
+		m := translate(t, c.input...)
+		named := strings.Count(report.CompactJSON(m.Objects), `"name":"pod"`)
+		split := strings.Contains(fmt.Sprint(m.Lost), "shared its sticky sessions")
+		if named != c.wantNamed || split != c.wantSplit {
+			t.Errorf("%s: %d rules keep the cookie's name, want %d; not translated: %v", c.name, named, c.wantNamed, m.Lost)
+		}
+	}
+}

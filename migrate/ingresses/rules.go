@@ -69,7 +69,9 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	}
 	var converted []*framework.Rule
 	for _, variant := range t.withCanaries(h, p, rule) {
-		converted = append(converted, &framework.Rule{HTTPRouteRule: variant, Policies: policies})
+		variantRule := &framework.Rule{HTTPRouteRule: variant, Policies: policies}
+		t.convertSessionAffinity(p, variantRule)
+		converted = append(converted, variantRule)
 	}
 	return converted
 }
@@ -130,7 +132,6 @@ func (t *translation) addBackend(h *host, p path, rule *gatewayv1.HTTPRouteRule)
 	}
 	t.noteRequestBodies(p)
 	rule.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
-	rule.SessionPersistence = t.convertSessionAffinity(p)
 	rule.Filters = slices.Concat(rule.Filters, t.convertMirror(p), t.convertRequestHeaders(p))
 	return addURLRewrite(h, p, rule)
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/internal/lazyregexp"
 	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
 	"headgate/migrate/report"
@@ -16,6 +17,7 @@ import (
 func product() framework.Product {
 	p := framework.Product{
 		Name: "ingress-nginx", Charts: []string{"ingress-nginx", rke2Chart}, Images: []string{"ingress-nginx/controller", controllerBinary},
+		TypicalValues: typicalValues,
 	}
 	common := append(framework.Kinds(nil), framework.SecretKind())
 	for _, kind := range allKinds() {
@@ -41,11 +43,26 @@ func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
 	for _, document := range files.Documents() {
 		in.addDocument(document)
 	}
+	in.reportUnclaimedValues(files, frameworkInput)
 	files.ReportUnexamined()
 	in.settings = append(in.settings, files.Settings()...)
 	in.variableRestorer = files.Restorer()
 	in.findings = append(in.findings, frameworkInput.Findings...)
 	return frameworkInput.Releases(product())
+}
+
+var typicalValues = lazyregexp.New(`^controller\.(allowSnippetAnnotations|ingressClassResource\.controllerValue|` +
+	`config\.((white|deny)list-source-range|global-auth-url|block-cidrs|enable-modsecurity|use-forwarded-headers))=`)
+
+func (in *Input) reportUnclaimedValues(files *gitops.Files, frameworkInput *framework.Input) {
+	if files.WithCluster {
+		return
+	}
+	files.ReportUnclaimedValues(frameworkInput, []framework.Product{product()})
+	for _, values := range frameworkInput.UnclaimedValues(product()) {
+		in.findings = append(in.findings,
+			Finding{Level: Different, Subject: values.Object().String(), Message: fmt.Sprintf(framework.UnclaimedValuesMessage, product().Name)})
+	}
 }
 
 func readFiles(files *gitops.Files) (_ *framework.Input, hasController bool) {

@@ -178,6 +178,12 @@ func (r *rule) reportPreflightDifference(config framework.Field) {
 	}
 }
 
+func reportRealm(config framework.Field) {
+	if realm := config.Key("realm"); realm.Text() != "" {
+		realm.Differs("the header WWW-Authenticate does not name this realm")
+	}
+}
+
 // The generated Secret has the keys of all consumers, and an `allow` block applies the acl.
 func (r *rule) convertKeyAuth(config framework.Field) {
 	keysByConsumer := map[string][]framework.Value{}
@@ -198,9 +204,9 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 		field.Differs("a key in the body is not read, so such requests get 401")
 	}
 	if field := config.Key("hide_credentials"); !field.Bool() {
-		field.Note("headgate does not pass the API key on to the pods")
+		field.Differs("headgate does not pass the API key on to the pods")
 	}
-	config.Key("realm").AcceptText()
+	reportRealm(config)
 	r.reportPreflightDifference(config)
 	headers := config.Key("key_names").Texts()
 	if headers == nil {
@@ -251,7 +257,7 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 	}
 	if aclPlugin := r.plugins[acl]; aclPlugin != nil {
 		secretName += "-" + aclPlugin.Name // Each acl selects other users, and so needs its own Secret.
-		aclPlugin.Key("plugin").Note("with basic-auth, users of other groups get 401 instead of 403")
+		aclPlugin.Key("plugin").Differs("with basic-auth, users of other groups get 401 instead of 403")
 	}
 	basic["secret"] = r.RequestSecret(config, r.namespaceForCredentials(), secretName, map[string][]framework.Value{"auth": logins})
 	r.spec["authenticate"] = []framework.Map{{"basic": basic}}
@@ -293,7 +299,7 @@ func (r *rule) prepareAuthentication(allowedCount int) bool {
 		return false
 	}
 	r.removeIdentityHeaders()
-	r.reportField.Note("headgate does not send the header X-Consumer-ID to the pods")
+	r.reportField.Differs("headgate does not send the header X-Consumer-ID to the pods")
 	return true
 }
 

@@ -19,7 +19,13 @@ import (
 var restrictingDirective = lazyregexp.New(
 	`^nginx_(http|proxy|location|stream|sproxy)_(include|allow|deny|return|auth_|ssl_verify_client|.*_by_lua)`)
 
-// harmlessSetting matches the settings of kong.conf that are converted, or that cannot restrict access.
+var typicalValues = lazyregexp.New(`^(ingressController\.(installCRDs|watchNamespaces|konnect)\b|proxy\.(http|tls)\.servicePort=|` +
+	`env\.(trusted_ips|real_ip_header|router_flavor|nginx_(http|proxy)_\w+)=|image\.repository=(.*/)?kong(-gateway)?$)`)
+
+// noticeableSetting matches the default certificate, and the sizes that limit the headers of requests and responses.
+var noticeableSetting = lazyregexp.New(`^ssl_cert$|_large_client_header_buffers$|_proxy_buffer_size$`)
+
+// harmlessSetting matches the settings of kong.conf that are converted, or that only tune Kong's process, connections and own headers.
 var harmlessSetting = lazyregexp.New(`^(trusted_ips$|real_ip_|database$|pg_|cluster_|admin_|portal|vitals|tracing_|dns_|lua_|` +
 	`license_|konnect_|upstream_keepalive|nginx_(worker|daemon|main_worker|events)|worker_|mem_cache|prefix$|role$|port_maps$|plugins$|` +
 	`headers$|router_flavor$|anonymous_reports$|kic$|password$|ssl_cert)|_(listen|log)$|log_level$|buffer|timeout`)
@@ -145,6 +151,8 @@ func (c *converter) readProxySettings(reportAt framework.Field, settings map[str
 		if restrictingDirective.MatchString(name) {
 			c.CloseAll(settings[name], "the directive of %s may restrict access; write an EdgePolicy in its place, and remove it from the input",
 				name)
+		} else if noticeableSetting.MatchString(name) {
+			c.DifferAll(settings[name], "%s is not converted; headgate.yaml has the default certificate and the limits for headers", name)
 		} else {
 			remaining[name] = framework.Setting{} // ListUnknown needs only the name.
 		}

@@ -49,6 +49,7 @@ func Product() framework.Product {
 		Images:                 []string{controllerImage},
 		Charts:                 []string{"kong"},
 		ValuesKeyByParentChart: map[string]string{"ingress": "gateway"},
+		TypicalValues:          typicalValues,
 		AccessControlValues:    []string{"env", "proxy.type", "extraObjects", "gateway.env", "gateway.extraObjects"},
 		ReadsSourceRanges:      true,
 		Annotations:            []string{annotationPrefix, "plugins.konghq.com", kongAPIGroup},

@@ -197,7 +197,7 @@ func (r *rule) applyPlugins() {
 }
 
 func reportUnreadConfig(plugin *framework.Object) {
-	plugin.Key("instance_name").AcceptText()
+	plugin.Key("instance_name").AcceptText() // It only labels the plugin in Kong's admin API.
 	if field := plugin.Key("protocols"); field.Exists() {
 		protocols := field.Texts()
 		if !slices.Contains(protocols, "http") || !slices.Contains(protocols, "https") {
@@ -214,5 +214,5 @@ func reportUnreadConfig(plugin *framework.Object) {
 			field.FailClosed("it is not converted, and may restrict access")
 		}
 	}
-	plugin.Key("config").MarkConverted()
+	plugin.Key("config").MarkConverted() // Only empty and false values are left.
 }

@@ -52,7 +52,7 @@ func (r *rule) convertJWT(config framework.Field) {
 	optionalClaims := []string{"aud", "sub"}
 	if !slices.Contains(config.Key("claims_to_verify").Texts(), "exp") {
 		optionalClaims = append(optionalClaims, "exp")
-		config.Key("claims_to_verify").Note("headgate rejects expired tokens, although claims_to_verify does not list exp")
+		config.Key("claims_to_verify").Differs("headgate rejects expired tokens, although claims_to_verify does not list exp")
 	}
 	if claim := config.Key("key_claim_name"); cmp.Or(claim.Text(), "iss") != "iss" {
 		claim.FailClosed("headgate selects the key by the claim iss only; write an EdgePolicy with jwt instead")
@@ -60,7 +60,7 @@ func (r *rule) convertJWT(config framework.Field) {
 	if field := config.Key("maximum_expiration"); field.Int() > 0 {
 		field.FailClosed("headgate cannot limit a token's lifetime; remove this setting if that is acceptable")
 	}
-	config.Key("realm").AcceptText()
+	reportRealm(config)
 	if !r.prepareAuthentication(len(users)) {
 		return
 	}
@@ -95,7 +95,7 @@ func (r *rule) convertJWT(config framework.Field) {
 		return
 	}
 	if aclPlugin := r.plugins[acl]; aclPlugin != nil {
-		aclPlugin.Key("plugin").Note("with jwt, consumers of other groups get 401 instead of 403")
+		aclPlugin.Key("plugin").Differs("with jwt, consumers of other groups get 401 instead of 403")
 	}
 	// The claim iss can serve as the consumer's name only if all issuers equal their consumers' names.
 	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"}

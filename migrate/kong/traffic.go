@@ -172,8 +172,7 @@ func (r *rule) convertRedirect(config framework.Field) {
 		to.Port = new(gatewayv1.PortNumber(port))
 	}
 	if !keepPath {
-		to.Path = framework.ReplacePath(cmp.Or(path, "/"))
-		config.Key("location").Note("the redirect keeps the query string of the request")
+		to.Path = framework.RedirectPath(path)
 	}
 	// A rule with a redirect may have no backends, no rewrite and no second redirect.
 	r.BackendRefs, r.Retry = nil, nil

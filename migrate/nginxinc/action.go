@@ -106,7 +106,9 @@ func (l *location) addSplit(split framework.Field, allSplits []framework.Field) 
 	realRule.Matches = scratch.Matches // Converting a rewrite can change the match, for example from `/app/(.*)` to the prefix /app.
 	realRule.BackendRefs = append(realRule.BackendRefs, scratch.BackendRefs...)
 	realRule.From = append(realRule.From, scratch.From...)
-	realRule.SessionPersistence = cmp.Or(realRule.SessionPersistence, scratch.SessionPersistence)
+	if realRule.SessionPersistence == nil && scratch.SessionPersistence != nil {
+		realRule.SetSession(scratch.Session)
+	}
 	realRule.Retry = cmp.Or(realRule.Retry, scratch.Retry)
 }
 
@@ -136,7 +138,7 @@ func (l *location) addRedirect(field framework.Field, url string, status int) {
 		filter.Port = new(gatewayv1.PortNumber(port))
 	}
 	if requestURIVariable == "" {
-		filter.Path = framework.ReplacePath(cmp.Or(path, "/"))
+		filter.Path = framework.RedirectPath(path)
 	}
 	l.Filters = append(l.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: filter})
 }
@@ -202,7 +204,9 @@ func (l *location) convertProxyAction(action framework.Field) {
 		framework.SetHeader(l.ResponseHeaders(), hidden, "")
 	}
 	for _, header := range proxy.Get("responseHeaders.add").Items() {
-		header.Get("always").AcceptBool() // headgate always adds the header, even to error responses.
+		if !header.Get("always").Bool() {
+			reportHeaderOnErrors(header, header.Get("name").Text())
+		}
 		l.addResponseHeader(header, header.Get("name").Text(), header.Get("value").Text())
 	}
 	for _, key := range []string{"responseHeaders.pass", "responseHeaders.ignore"} {
@@ -236,8 +240,7 @@ func (l *location) convertUpstream(backend gatewayv1.HTTPBackendRef, upstream fr
 		}
 	}
 	if cookie := upstream.Get("sessionCookie"); cookie.Get("enable").Bool() {
-		lifetime, _ := parseTime(cookie.Get("expires").Text()) // A missing or invalid time results in a session cookie.
-		l.enableStickySessions(cookie, lifetime)
+		l.enableStickySessions(cookie, func(key string) string { return cookie.Get(key).Text() })
 	}
 	if health := upstream.Get("healthCheck"); health.Get("enable").Bool() {
 		scheme := "http"

@@ -50,12 +50,19 @@ func (c *converter) convertConfigMap(entries framework.Field) {
 			field.FailClosed(
 				"this setting may restrict access, and is not converted; " +
 					"replace it with a policy or a key of headgate.yaml, and remove it from the input")
+		case key == "proxy-buffer-size" && exceedsHeaderBuffer(field):
+			c.DifferAll(field, "a response with more than 32 KiB of headers gets 502; raise proxy.headerBuffer in an EdgePolicy")
 		case isTuningOnly(key):
 			field.Note("this setting does not affect responses, and is left out")
 		default:
 			field.Differs("it is not converted")
 		}
 	}
+}
+
+func exceedsHeaderBuffer(field framework.Field) bool {
+	size, _ := parseSize(field.Text())
+	return size > defaultHeaderBuffer
 }
 
 // globalHTTPSnippetKeys lists the ConfigMap keys that hold raw nginx configuration for all HTTP routes.

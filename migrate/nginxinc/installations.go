@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"headgate/gateway/snapshot"
 	"headgate/internal/lazyregexp"
 	"headgate/migrate/framework"
 )
@@ -17,13 +18,17 @@ import (
 
 const defaultClass = "nginx"
 
+var typicalValues = lazyregexp.New(
+	`^controller\.(nginxplus|enableCustomResources|enableSnippets|globalConfiguration|appprotect|config\.entries)\b`)
+
 func (c *converter) findInstallations() {
-	c.configEntriesByClass = map[string]framework.Field{}
+	c.configEntriesByClass, c.wildcardSecretByClass = map[string]framework.Field{}, map[string]snapshot.Key{}
 	for _, values := range c.Values() {
 		// Older charts write "ingressClass: web", and newer charts "ingressClass: {name: web}".
 		classInOlderChart, _ := values.Get("controller.ingressClass").Peek().(string)
 		class := cmp.Or(classInOlderChart, values.Get("controller.ingressClass.name").Text(), defaultClass)
 		c.configEntriesByClass[class] = c.helmConfigEntries(values)
+		c.setWildcardSecret(class, values.Object().Namespace, values.Get("controller.wildcardTLS.secret").Text())
 		if len(c.Workloads()) == 0 {
 			setting := func(path string) framework.Setting {
 				return framework.Setting{Value: values.Get(path).Text(), From: values.Get(path)}
@@ -112,7 +117,7 @@ func (c *converter) addInstallation(from framework.Field, class string, namespac
 // harmlessFlag matches the controller flags that need no review. They either do not affect access control, or only enable kinds of
 // objects that are checked separately.
 var harmlessFlag = lazyregexp.New(`^(enable-|nginx-(status|plus|debug|reload)|log-|leader-election|ready-status|health-status|` +
-	`prometheus-|service-insight|default-|wildcard-tls|tls-passthrough-port|app-protect-|agent|mgmt-|` +
+	`prometheus-|service-insight|default-|tls-passthrough-port|app-protect-|agent|mgmt-|` +
 	`(v|report-ingress-status|external-service|ingresslink|global-configuration|disable-ipv6|include-year|ssl-dynamic-reload|` +
 	`weight-changes-dynamic-reload|watch-secret-namespace)$)`)
 
@@ -122,6 +127,7 @@ func (c *converter) readFlags(args framework.Field) {
 	c.addInstallation(args, cmp.Or(class, defaultClass), flags.Take("watch-namespace"), flags.Take("watch-namespace-label"))
 	controllerNamespace := args.Object().Namespace
 	namespace, name := parseReference(controllerNamespace, flags.Take("nginx-configmaps").Value)
+	c.setWildcardSecret(cmp.Or(class, defaultClass), controllerNamespace, flags.Take("wildcard-tls-secret").Value)
 	c.ListUnknown(args, flags, harmlessFlag)
 	if strings.HasPrefix(namespace, "$") { // a variable such as $(POD_NAMESPACE)
 		namespace = controllerNamespace
@@ -145,6 +151,16 @@ func (c *converter) readFlags(args framework.Field) {
 	// The controller runs without a ConfigMap. Still record its class, so that its objects do not get another controller's ConfigMap.
 	if class != "" && !c.configEntriesByClass[class].Exists() {
 		c.configEntriesByClass[class] = framework.Field{}
+	}
+}
+
+func (c *converter) setWildcardSecret(class, controllerNamespace, reference string) {
+	namespace, name := parseReference(controllerNamespace, reference)
+	if strings.HasPrefix(namespace, "$") { // a variable such as $(POD_NAMESPACE)
+		namespace = controllerNamespace
+	}
+	if name != "" {
+		c.wildcardSecretByClass[class] = snapshot.Key{Namespace: namespace, Name: name}
 	}
 }
 

@@ -105,6 +105,8 @@ var (
 		`(/|/\?|\(/\|\$\)|\(\?:/\|\$\))?` + // 2: the separator, which is /, /?, (/|$) or (?:/|$)
 		`\(/?\.[*+]\)` + // the group: (.*), (.+), (/.*) or (/.+)
 		`\$?$`)
+	// wholeSegments matches the rest of such a pattern if it demands a slash after the prefix.
+	wholeSegments = lazyregexp.New(`^(/\(|\((\?:)?/[|.])`)
 	// endsInGroup matches a rewrite target such as `/v2/$2`. It captures the literal part and the group number.
 	endsInGroup = lazyregexp.New(`^([^$?]*)\$(\d)$`)
 )
@@ -123,13 +125,21 @@ func (l *location) rewritePath(field framework.Field, target string) {
 			"simplify the rewrite, or use an Ingress with headgate.io/rewrites")
 		return
 	}
+	const message = "the regular expression becomes the case-sensitive prefix %s, which matches only whole segments"
+	_, regex := framework.PathOf(l.Matches[0])
+	ignoresCase := strings.HasPrefix(regex, "(?i)")
+	endsAtSegment := wholeSegments.MatchString(strings.TrimPrefix(l.pattern, "^"+prefix))
+	if prefix == "" || !ignoresCase && endsAtSegment {
+		field.Note(message, cmp.Or(prefix, "/"))
+	} else {
+		field.Differs(message, prefix)
+	}
 	// Gateway API can replace a prefix only after a prefix match, so turn the regular expression into one.
 	l.Matches[0].Path = framework.Prefix(cmp.Or(prefix, "/")).Path
 	// The location is not a regular expression any more, but keeps the precedence that it had as one.
 	l.pattern = ""
 	l.priorityPrefix = prefix + "/"
 	l.wasRegex = true
-	field.Note("the regular expression becomes the case-sensitive prefix %s", cmp.Or(prefix, "/"))
 	l.replacePrefix(cmp.Or(replacement, "/"))
 }
 
@@ -199,15 +209,25 @@ func (l *location) addResponseHeader(field framework.Field, name, value string) 
 	}
 }
 
+// Without the flag "always", nginx adds a header only to successful responses and redirects. headgate adds it to errors too, which changes
+// what clients do only if the header lets them store something.
+func reportHeaderOnErrors(field framework.Field, name string) {
+	if slices.Contains([]string{"cache-control", "expires", "set-cookie"}, strings.ToLower(name)) {
+		field.Differs("headgate also adds %s to error responses, so clients may store them", name)
+	}
+}
+
 func (l *location) setHSTS(seconds int, directives ...string) {
 	parts := append([]string{fmt.Sprint("max-age=", seconds)}, directives...)
 	framework.SetHeader(l.ResponseHeaders(), "Strict-Transport-Security", strings.Join(parts, "; "))
 }
 
+// defaultHeaderBuffer is the size of response headers, in bytes, that headgate accepts without a setting.
+const defaultHeaderBuffer = 32 << 10
+
 // directive is its name in nginx, such as "client_max_body_size". The read and send timeouts are merged into one idle timeout, for which
 // the longer value wins.
 func (l *location) applyProxySetting(field framework.Field, directive, value string) {
-	const defaultHeaderBuffer = 32 << 10 // A size up to headgate's default needs no setting.
 	const maxIdleTimeout = 24 * time.Hour
 	size, isSize := parseSize(value)
 	timeout, isTime := parseTime(value)

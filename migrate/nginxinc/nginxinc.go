@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"headgate/gateway/snapshot"
 	"headgate/migrate/framework"
 )
 
@@ -40,6 +41,7 @@ func Product() framework.Product {
 		Controllers:    []string{orgPrefix + "ingress-controller"},
 		Images:         []string{"nginx/nginx-ingress", "nginxinc/kubernetes-ingress", "/nginx-plus-ingress"},
 		ClassNameHints: []string{defaultClass}, Charts: []string{"nginx-ingress"},
+		TypicalValues:       typicalValues,
 		AccessControlValues: []string{"controller.config", "controller.customConfigMap"},
 		Annotations:         []string{orgPrefix, plusPrefix, "appprotect.f5.com/", "appprotectdos.f5.com/"},
 		Harmless: []string{
@@ -56,6 +58,8 @@ type converter struct {
 	*framework.Conversion
 	// configEntriesByClass maps each controller's ingress class to the entries of its ConfigMap.
 	configEntriesByClass map[string]framework.Field
+	// wildcardSecretByClass holds the certificate for the hosts that turn on TLS without naming a Secret.
+	wildcardSecretByClass map[string]snapshot.Key
 	// classes lists the ingress classes that the input objects use.
 	classes []string
 	// hostOwners maps each host to the oldest Ingress or VirtualServer that has it. The controller serves the host only from that object.

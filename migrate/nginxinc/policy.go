@@ -65,7 +65,8 @@ func (l *location) applyPoliciesOfType(policyType string, specs []framework.Fiel
 				rate: limit.Get("rate"), key: limit.Get("key"), burst: limit.Get("burst"), dryRun: limit.Get("dryRun"),
 				status: limit.Get("rejectCode"), condition: limit.Get("condition"),
 				scale:   limit.Get("scale"),
-				ignored: []framework.Field{limit.Get("zoneSize"), limit.Get("logLevel"), limit.Get("noDelay"), limit.Get("delay")},
+				noDelay: limit.Get("noDelay"), delay: limit.Get("delay"), defaultStatus: 503,
+				ignored: []framework.Field{limit.Get("zoneSize"), limit.Get("logLevel")},
 			})
 		}
 	case "basicAuth":
@@ -174,8 +175,8 @@ func (l *location) convertExternalAuth(spec framework.Field) {
 			"the authentication server uses TLS, or its port is unknown; set authServicePorts, or write an EdgePolicy with authenticate.external")
 		return
 	}
-	spec.Get("authServicePorts").MarkConverted()
-	spec.Get("sslVerify").AcceptBool() // it has no effect without TLS
+	spec.Get("authServicePorts").MarkConverted() // The controller uses only the first port, too.
+	spec.Get("sslVerify").AcceptBool()           // it has no effect without TLS
 	external := framework.Map{"url": fmt.Sprintf("http://%s.%s.svc:%d%s", service, namespace, ports[0].Int(), spec.Get("authURI").Text())}
 	if signIn := spec.Get("authSigninURI"); signIn.Exists() {
 		signIn.Differs("clients that are not signed in get 401; add a route for %s to the server, and write its URL into external.signIn",
@@ -206,7 +207,7 @@ func (l *location) convertIngressMTLS(spec framework.Field) {
 		spec.FailClosed("its Secret has a revocation list, which a Gateway cannot check; serve the host from an Ingress with auth-tls-secret")
 	}
 	if depth := spec.Get("verifyDepth"); depth.Exists() {
-		depth.Note("verifyDepth is left out; headgate accepts certificate chains of any length")
+		depth.Differs("verifyDepth is left out; headgate accepts certificate chains of any length")
 	}
 	if mode == "off" {
 		return
@@ -226,10 +227,14 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 	}
 	ca := spec.Get("trustedCertSecret")
 	sslName := spec.Get("sslName").Text()
-	for _, key := range []string{"verifyDepth", "protocols", "sessionReuse", "ciphers", "serverName"} {
+	for _, key := range []string{"verifyDepth", "protocols", "ciphers"} {
 		if field := spec.Get(key); field.Exists() {
-			field.Note("this setting is left out; headgate uses its own TLS settings for connections to pods")
+			field.Differs("this setting is left out; headgate uses its own TLS settings for connections to pods")
 		}
+	}
+	spec.Get("sessionReuse").AcceptBool() // It changes only the cost of a handshake.
+	if sendsName := spec.Get("serverName"); sendsName.Bool() && !spec.Get("verifyServer").Bool() {
+		sendsName.Differs("headgate sends a server name (SNI) only to pods whose certificate it verifies; set verifyServer")
 	}
 	ca.AcceptText() // The CA is not read below if the server is not verified.
 	if !spec.Get("verifyServer").Bool() {
@@ -248,7 +253,9 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 // that have no effect on the conversion.
 type rateLimit struct {
 	rate, key, burst, dryRun, status, condition, scale framework.Field
+	noDelay, delay                                     framework.Field
 	ignored                                            []framework.Field
+	defaultStatus                                      int
 }
 
 var (
@@ -263,11 +270,12 @@ func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 		return
 	}
 	for _, field := range limit.ignored {
-		field.AcceptText() // headgate neither delays requests nor has nginx's zone settings.
+		field.AcceptText() // They set only the size of nginx's table, and the level of its log lines.
 	}
 	parts := ratePattern.FindStringSubmatch(strings.ToLower(limit.rate.Text()))
 	burst := limit.burst.Int()
-	status := limit.status.Int()
+	status := cmp.Or(limit.status.Int(), limit.defaultStatus)
+	undelayed, delaysNothing := limit.delay.Int(), limit.noDelay.Bool()
 	key := limit.key.Text()
 	switch {
 	case limit.dryRun.Bool():
@@ -288,7 +296,10 @@ func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 	if burst > requests {
 		limit.burst.Differs("a client may send a burst of %d requests, which is the whole quota of one period", requests)
 	}
-	if status != 0 && status != 429 {
+	if burst > undelayed && !delaysNothing {
+		limit.burst.Differs("headgate does not delay a burst: it forwards requests at once, and rejects those over the limit")
+	}
+	if status != 429 {
 		limit.status.Differs("requests over the limit get 429")
 	}
 	period := "second"

@@ -134,6 +134,9 @@ func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
 	}
 	for i := range route.On {
 		route.On[i].Gateway = gatewayLabel
+		if route.On[i].IsHTTPS() {
+			route.On[i].Secret = cmp.Or(route.On[i].Secret, s.wildcardSecretByClass[classOrDefault(s.root)])
+		}
 	}
 	if redirectCode == 0 || !hasTLS {
 		return

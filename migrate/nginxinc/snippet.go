@@ -72,6 +72,9 @@ func (l *location) convertDirective(field framework.Field, directive nginxsyntax
 		l.setRequestHeader(field, directive.Args[0], directive.Args[1])
 	case directive.Name == "add_header" && argCount >= 2:
 		l.addResponseHeader(field, directive.Args[0], directive.Args[1])
+		if !slices.Contains(directive.Args[2:], "always") {
+			reportHeaderOnErrors(field, directive.Args[0])
+		}
 	case directive.Name == "proxy_hide_header" && argCount == 1:
 		framework.SetHeader(l.ResponseHeaders(), directive.Args[0], "")
 	case slices.Contains(sizesAndTimeouts, directive.Name) && argCount == 1:

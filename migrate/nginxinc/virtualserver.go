@@ -75,11 +75,14 @@ func noteUnusedUpstreams(object *framework.Object) {
 
 func (v *virtualServer) readListeners() {
 	spec := v.root.Get("spec")
-	spec.Get("ingressClassName").AcceptText()
+	spec.Get("ingressClassName").AcceptText() // It has chosen the installation.
 	v.listeners = []framework.Listener{framework.HTTP()}
 	if tls := spec.Get("tls"); tls.Exists() {
 		v.listeners = append(v.listeners, framework.HTTPS(v.root.Namespace, tls.Get("secret").Text()))
-		tls.Get("redirect.basedOn").AcceptText() // With no proxy in front, both of its values mean the request's scheme.
+		if basedOn := tls.Get("redirect.basedOn"); basedOn.Text() == "x-forwarded-proto" && tls.Get("redirect.enable").Bool() {
+			basedOn.Differs("headgate redirects every request on port 80, which loops behind a proxy that terminates TLS; " +
+				"make that proxy connect to port 443")
+		}
 		status := cmp.Or(tls.Get("redirect.code").Int(), statusMovedPermanently)
 		if tls.Get("redirect.enable").Bool() {
 			v.redirectCode = status
@@ -125,7 +128,7 @@ func (v *virtualServer) convertDelegation(rootRoute *serverRoute, entry framewor
 		rootRoute.locations = append(rootRoute.locations, l)
 		return nil
 	}
-	child.Get("spec.ingressClassName").AcceptText()
+	child.Get("spec.ingressClassName").AcceptText() // It must equal the class of the VirtualServer.
 	childRoute := v.newServerRoute(child, []framework.Field{entry})
 	for _, sub := range child.Get("spec.subroutes").Items() {
 		v.convertEntry(&childRoute, sub, entry)
@@ -213,6 +216,7 @@ func (c *converter) listenerPort(name framework.Field) int {
 	for _, global := range c.Objects(kindGlobalConfiguration) {
 		for _, listener := range global.Get("spec.listeners").Items() {
 			if listener.Get("name").Text() == name.Text() {
+				// The controller accepts only a listener that fits the protocol of the object that names it.
 				listener.Get("protocol").AcceptText()
 				listener.Get("ssl").AcceptBool()
 				if listener.Get("ipv4").Exists() || listener.Get("ipv6").Exists() {
@@ -230,7 +234,7 @@ func (c *converter) listenerPort(name framework.Field) int {
 
 func (c *converter) convertTransportServer(object *framework.Object) {
 	spec := object.Get("spec")
-	spec.Get("ingressClassName").AcceptText()
+	spec.Get("ingressClassName").AcceptText() // It has chosen the installation.
 	// The controller's ConfigMap may have raw nginx configuration for all TCP and UDP routes, which cannot be converted. Listing those entries
 	// in From makes their findings affect this route, so that it fails closed.
 	route := &framework.Route{Source: object, From: c.globalSnippets(object)}
@@ -243,7 +247,7 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 	// TLS passthrough always uses port 443. Any other listener is defined in the GlobalConfiguration.
 	listener.Passthrough = protocol == "TLS_PASSTHROUGH"
 	if listener.Passthrough {
-		listenerName.AcceptText()
+		listenerName.AcceptText() // It can only be "tls-passthrough".
 	} else {
 		listener.Port = c.listenerPort(listenerName)
 		if listener.Port == 0 {

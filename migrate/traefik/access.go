@@ -26,17 +26,20 @@ func reliesOnUntrustedProxy(depth int, excludedIPs, trustedProxies []string) boo
 	return slices.ContainsFunc(excludedIPs, func(network string) bool { return !slices.Contains(trustedProxies, network) })
 }
 
-func (t *translation) convertIPAllowList(s scope, config framework.Field) framework.Map {
-	var trustedProxies []string
-	for _, e := range s.entryPoints {
-		trustedProxies = append(trustedProxies, toCIDRs(e.option("forwardedheaders.trustedips").list())...)
+func (in *installation) trustedProxies() (networks []string) {
+	for _, e := range in.entryPoints {
+		networks = append(networks, toCIDRs(e.option("forwardedheaders.trustedips").list())...)
 	}
+	return networks
+}
+
+func (t *translation) convertIPAllowList(s scope, config framework.Field) framework.Map {
 	strategy := config.Get("ipStrategy")
 	depth := strategy.Get("depth").Int()
 	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
 	hasStrategy := depth > 0 || len(excluded) > 0
 	switch {
-	case reliesOnUntrustedProxy(depth, excluded, trustedProxies):
+	case reliesOnUntrustedProxy(depth, excluded, s.trustedProxies()):
 		// headgate would mistake the unknown proxy for the client. If the allow-list is 10.0.0.0/8 and the proxy is 10.0.0.5, everyone would get
 		// in.
 		strategy.FailClosed("headgate would mistake an unlisted proxy for the client; " +
@@ -122,7 +125,7 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 		}
 	}
 	if requestHeaders := config.Get("authRequestHeaders"); len(requestHeaders.Texts()) > 0 {
-		requestHeaders.Note("headgate sends all request headers to the authentication server")
+		requestHeaders.Differs("headgate sends all request headers to the authentication server")
 	}
 	if skip := config.Get("tls.insecureSkipVerify"); skip.Bool() && address.Scheme == "https" {
 		skip.Differs("headgate verifies the authentication server's certificate; name a ConfigMap with its CA in external.ca of the EdgePolicy")
@@ -160,6 +163,7 @@ func convertAuthResponseHeaders(result *step, list framework.Field) (claims, for
 	return claims, forward
 }
 
+// These options decide only what Traefik logs, how much it buffers, and whether it relies on a proxy or the server for a header.
 func reportDroppedAuthOptions(config framework.Field) {
 	for _, dropped := range []struct{ key, advice string }{
 		{"trustForwardHeader", "trustedProxies and useForwardedHeaders in headgate.yaml decide whose X-Forwarded headers are trusted"},

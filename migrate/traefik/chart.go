@@ -6,9 +6,28 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/internal/lazyregexp"
 	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
+
+const rke2Chart = "rke2-traefik"
+
+var typicalValues = lazyregexp.New(`(?i)^(ports\.websecure\.|ports\.[^.]+\.(http\.)?(middlewares|redirections|redirectTo|exposedPort)\b|` +
+	`(additional|global)Arguments=--(entrypoints|providers|certificatesresolvers)\.|env\.name=TRAEFIK_ENTRYPOINTS_|` +
+	`providers\.kubernetes(crd|ingress|gateway)\.|tlsOptions\.[^.]+\.clientAuth\.|certificatesResolvers\.[^.]+\.acme\.)`)
+
+// RKE2's Traefik listens on ports of the nodes, and has a Service only for the cluster.
+func distributionDefaults(chart string, values framework.Field) framework.Map {
+	if chart != rke2Chart {
+		return nil
+	}
+	defaults := framework.Map{"ports": framework.Map{"web": framework.Map{"hostPort": 80.0}, "websecure": framework.Map{"hostPort": 443.0}}}
+	if !values.Get("service.spec.type").Exists() { // Newer charts have the type there.
+		defaults["service"] = framework.Map{"type": "ClusterIP"}
+	}
+	return defaults
+}
 
 func chartObjects(values framework.Field) (manifests []framework.Map) {
 	for _, extra := range values.Get("extraObjects").Items() {

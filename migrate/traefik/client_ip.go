@@ -11,13 +11,16 @@ import (
 
 func (t *translation) readTrustedProxies(e *entryPoint) {
 	if trustAll := e.option("forwardedheaders.insecure"); trustAll.isTrue() {
-		trustAll.from.Note("headgate trusts only the proxies that you list; set trustedProxies and useForwardedHeaders")
+		t.DifferAll(trustAll.from, "headgate trusts only the proxies that you list; set trustedProxies and useForwardedHeaders")
 	}
 	if trusted := e.option("forwardedheaders.trustedips"); trusted.value != "" {
 		t.trustedProxyOptions = append(t.trustedProxyOptions, trusted)
-		if !e.terminatesTLS() {
-			trusted.from.Note(
-				"if a proxy terminates TLS and forwards to this HTTP port, a redirect to HTTPS causes a loop; make that proxy connect to port 443")
+		const loop = "if a proxy terminates TLS and forwards to this HTTP port, a redirect to HTTPS causes a loop; " +
+			"make that proxy connect to port 443"
+		if e.redirectsToHTTPS {
+			trusted.from.Differs(loop)
+		} else if !e.terminatesTLS() {
+			trusted.from.Note(loop)
 		}
 	}
 	const risk = "until then, IP allowlists check the load balancer's address"
@@ -127,7 +130,15 @@ func fallbackForMatch(m rule.Match, lowerPriority []*router) *router {
 }
 
 func sameBackends(a, b *service) bool {
-	return reflect.DeepEqual(a.backends, b.backends) && reflect.DeepEqual(a.mirrors, b.mirrors) && reflect.DeepEqual(a.session, b.session)
+	return reflect.DeepEqual(a.backends, b.backends) && reflect.DeepEqual(a.mirrors, b.mirrors) && sameCookie(a.session, b.session)
+}
+
+// The default name of a cookie does not count, because it differs for each router.
+func sameCookie(a, b *framework.Session) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Name == b.Name && a.Path == b.Path && a.Lifetime == b.Lifetime
 }
 
 // mergeExemptSteps returns the steps of the merged router. Each access check that only the fallback has gets an exception for

@@ -129,7 +129,7 @@ func (t *translation) readConfigMapFiles(install *installation, configMapName fr
 	for _, name := range object.Get("data").Keys() {
 		switch f := object.Get("data").Key(name); {
 		case strings.HasSuffix(name, ".toml"):
-			f.Note("TOML is not read; write it as YAML, and convert again")
+			f.Differs("TOML is not read; write it as YAML, and convert again")
 			t.closeAllIfTextRestricts(f)
 		case strings.HasSuffix(name, ".yaml") || strings.HasSuffix(name, ".yml"):
 			t.readFile(install, f)

@@ -16,7 +16,7 @@ import (
 var framingHeader = lazyregexp.New(`(?i)^(connection|content-length|keep-alive|te|transfer-encoding|upgrade)$`)
 
 // The report lists each field that was never read, so convertHeadersMiddleware reads some fields even when it does not use their values.
-func convertHeadersMiddleware(result *step, config framework.Field) {
+func convertHeadersMiddleware(result *step, s scope, config framework.Field) {
 	result.requestHeaders = customHeaders(config.Get("customRequestHeaders"))
 	result.responseHeaders = customHeaders(config.Get("customResponseHeaders"))
 	ifEnabled := func(key, value string) string {
@@ -66,14 +66,27 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 		result.allowedHosts = hosts
 		result.restrictsAccess = len(hosts) > 0
 	}
-	// These two fields need no conversion. In headgate, the setting trustedProxies alone decides whether a proxy may name the host and scheme.
+	if len(s.trustedProxies()) > 0 {
+		reportProxyHeaders(result, config)
+	}
+	// Traefik removes a client's X-Forwarded headers, so these two have no effect without a trusted proxy.
 	config.Get("hostsProxyHeaders").MarkConverted()
 	config.Get("sslProxyHeaders").MarkConverted()
 	result.cors = readCORS(config)
 }
 
+func reportProxyHeaders(converted *step, config framework.Field) {
+	if names := config.Get("hostsProxyHeaders"); len(names.Items()) > 0 && len(converted.allowedHosts) > 0 {
+		names.Differs("allowedHosts is compared with the Host header, not with these headers")
+	}
+	dependsOnScheme := converted.urlTransform != nil || converted.tlsResponseHeaders != nil
+	if names := config.Get("sslProxyHeaders"); len(names.Keys()) > 0 && dependsOnScheme {
+		names.Differs("a request that a proxy forwards over plain HTTP counts as such for sslRedirect and HSTS; make it connect to port 443")
+	}
+}
+
 func customHeaders(config framework.Field) (headers []header) {
-	config.MarkConverted()
+	config.MarkConverted() // It may be empty.
 	for _, name := range config.Keys() {
 		if value := config.Key(name); framingHeader.MatchString(name) {
 			value.Note("headgate sets this header itself, also for WebSockets")
@@ -109,7 +122,7 @@ func readCORS(config framework.Field) *gatewayv1.HTTPCORSFilter {
 	if config.Get("accessControlAllowCredentials").Bool() {
 		cors.AllowCredentials = new(true)
 	}
-	config.Get("addVaryHeader").MarkConverted() // The CORS filter has no such setting.
+	config.Get("addVaryHeader").MarkConverted() // headgate adds Vary: Origin whenever the response depends on the origin.
 	if patterns := config.Get("accessControlAllowOriginListRegex"); len(patterns.Texts()) > 0 {
 		patterns.Differs("origins given as regular expressions are not converted; " +
 			"list them in the CORS filter, which supports wildcards such as https://*.example.com")
@@ -119,7 +132,7 @@ func readCORS(config framework.Field) *gatewayv1.HTTPCORSFilter {
 		return cors
 	}
 	if len(cors.AllowMethods)+len(cors.AllowHeaders) > 0 {
-		config.Get("accessControlAllowOriginList").Note("no origin is allowed, so the pod answers preflight requests")
+		config.Get("accessControlAllowOriginList").Differs("no origin is allowed, so the pod answers preflight requests")
 	}
 	return nil
 }

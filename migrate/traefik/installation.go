@@ -39,7 +39,8 @@ type installation struct {
 	// replacementServices are the public Services that expose Traefik in place of a private main Service.
 	replacementServices []*framework.Object
 	// files are the YAML documents that Traefik's file provider reads, for example to define middlewares.
-	files []framework.Field
+	files        []framework.Field
+	orderedNames []orderedName
 }
 
 type entryPoint struct {
@@ -51,6 +52,8 @@ type entryPoint struct {
 	// ownGatewayLabel is set if an additional Service exposes the entry point, and so the entry point needs a Gateway of its own.
 	// It is "" if the entry point uses the installation's Gateway.
 	ownGatewayLabel string
+
+	redirectsToHTTPS bool // some of its plain HTTP requests are redirected to HTTPS
 
 	routers       []*router // for HTTP
 	streamRouters []*router // for TCP and UDP
@@ -352,7 +355,7 @@ func (t *translation) convertGlobalOptions(in *installation) {
 	for _, file := range in.files {
 		for _, key := range []string{"http.routers", "tcp.routers", "udp.routers", "tls.certificates", "tls.stores"} {
 			if f := file.Get(key); f.Exists() {
-				f.Note("only middlewares and TLS options are converted from the file provider; " +
+				f.Differs("only middlewares and TLS options are converted from the file provider; " +
 					"rewrite this section as Traefik's Kubernetes objects, and convert again")
 			}
 		}
@@ -387,7 +390,12 @@ func (t *translation) reportIngressNginxProvider(in *installation) {
 		"To serve them as they are, set takeOverIngressNginx in headgate.yaml, and check them with 'headgate lint'%s", lost)
 }
 
-// harmlessOption matches the options that affect neither routing nor access control.
+// noticeableOption matches the options that restrict no access, but that clients, pods or a CA would miss.
+var noticeableOption = lazyregexp.New(`^(entrypoints\.[^.]+\.http\.maxheaderbytes|` +
+	`serverstransport\.(rootcas|spiffe)|tcpserverstransport\.tls|` +
+	`certificatesresolvers\.[^.]+\.(tailscale|acme\.(eab|keytype|preferredchain|profile|cacertificates|caservername)))\b`)
+
+// harmlessOption matches the options that only tune Traefik's own process, connections and telemetry. noticeableOption takes precedence.
 var harmlessOption = lazyregexp.New(`^(` + strings.Join([]string{
 	`(global|log|accesslog|metrics|tracing|ping|api|pilot|certificatesresolvers|ocsp|ingressclass|(tcp)?serverstransport)\b`,
 	`experimental\.(plugins|localplugins|abortonpluginfailure|fastproxy|otlplogs|http3|kubernetesgateway)\b`,
@@ -406,9 +414,20 @@ func (t *translation) reportUnconverted(in *installation) {
 			return e.publicPort == 0 && strings.HasPrefix(key, "entrypoints."+e.name+".")
 		})
 		turnedOff := strings.HasSuffix(key, ".enabled") && in.options[key].value == "false"
-		if unreachable || turnedOff || harmlessOption.MatchString(key) {
+		option := in.options[key]
+		servesPing := key == "ping.entrypoint" && slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool {
+			return e.publicPort != 0 && strings.EqualFold(e.name, option.value)
+		})
+		switch {
+		case unreachable || turnedOff:
 			harmless = append(harmless, key)
-		} else {
+		case servesPing:
+			option.from.Differs("headgate does not answer /ping; change the health checks that use it")
+		case noticeableOption.MatchString(key) && option.value != "" && option.value != "false":
+			t.DifferAll(option.from, "the option %s is not converted", key)
+		case harmlessOption.MatchString(key):
+			harmless = append(harmless, key)
+		default:
 			unknown[key] = framework.Setting{}
 		}
 	}
@@ -430,6 +449,8 @@ func (t *translation) convertResponseTimeout(timeout *option) {
 		t.addSettingValues(timeout.from, readTimeoutKey, "576h")
 	} else if d > time.Minute {
 		t.addSettingValues(timeout.from, readTimeoutKey, string(*framework.Duration(d)))
+	} else if d < time.Minute {
+		t.DifferAll(timeout.from, "headgate waits 60s for a response; to fail sooner, set %s", readTimeoutKey)
 	}
 }
 

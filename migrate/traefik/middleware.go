@@ -205,7 +205,7 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 	switch kind {
 	case "chain": // resolveMiddleware converts the members.
 	case "headers":
-		convertHeadersMiddleware(result, config)
+		convertHeadersMiddleware(result, s, config)
 	case "addPrefix", "stripPrefix", "stripPrefixRegex", "replacePath", "replacePathRegex", "redirectScheme", "redirectRegex":
 		result.urlTransform = readURLTransform(kind, config)
 		result.restrictsAccess = result.urlTransform == nil // nil means that the middleware was not understood.
@@ -223,18 +223,17 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 		result.callsAuthServer = true
 		policySpec = t.convertForwardAuth(result, s, def, config)
 	case "rateLimit":
-		policySpec = convertRateLimit(config)
+		policySpec = convertRateLimit(s, config)
 	case "buffering":
 		policySpec = convertBuffering(config)
 	case "circuitBreaker":
 		policySpec = convertCircuitBreaker(config)
 	case "compress":
-		policySpec = framework.Map{"compress": true}
-		config.Note("headgate compresses text responses of 256 bytes or more with gzip")
+		policySpec = convertCompress(config)
 	case "retry":
 		result.retry = convertRetry(config)
 	case "contentType":
-		config.Note("headgate never guesses a Content-Type")
+		convertContentType(config)
 	case "errors":
 		config.Differs(
 			"headgate cannot fetch error pages from a Service; put them into a ConfigMap, and name it in the field pages of an EdgePolicy")
@@ -256,11 +255,30 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 	return result
 }
 
-func convertRateLimit(config framework.Field) framework.Map {
+func convertCompress(config framework.Field) framework.Map {
+	config.Note("headgate compresses text responses of 256 bytes or more with gzip")
+	for _, key := range []string{"excludedContentTypes", "includedContentTypes"} {
+		// Event streams are the usual exclusion, and headgate never compresses them.
+		if types := config.Get(key); len(types.Items()) > 0 && !slices.Equal(types.Texts(), []string{"text/event-stream"}) {
+			types.Differs("headgate chooses by itself which types it compresses")
+		}
+	}
+	return framework.Map{"compress": true}
+}
+
+func convertContentType(config framework.Field) {
+	if config.Get("autoDetect").Peek() == false {
+		config.Note("headgate never guesses a Content-Type")
+	} else {
+		config.Differs("headgate never guesses a Content-Type, so the pod must send one")
+	}
+}
+
+func convertRateLimit(s scope, config framework.Field) framework.Map {
 	average := float64(config.Get("average").Int())
 	period := cmp.Or(config.Get("period").Duration(), time.Second)
 	if average <= 0 {
-		config.MarkConverted()
+		config.MarkConverted() // Without an average, Traefik limits nothing.
 		return nil
 	}
 	// headgate has no burst setting. Instead, a client may send all requests of one window at once, so a longer window allows a larger
@@ -285,7 +303,13 @@ func convertRateLimit(config framework.Field) framework.Map {
 	}
 	source := config.Get("sourceCriterion")
 	if strategy := source.Get("ipStrategy"); strategy.Exists() {
-		strategy.Note("ipStrategy is left out; headgate uses trustedProxies to find the client IP")
+		const message = "ipStrategy is left out; headgate uses trustedProxies to find the client IP"
+		depth, excluded := strategy.Get("depth").Int(), toCIDRs(strategy.Get("excludedIPs").Texts())
+		if reliesOnUntrustedProxy(depth, excluded, s.trustedProxies()) || strategy.Get("ipv6Subnet").Exists() {
+			strategy.Differs(message)
+		} else {
+			strategy.Note(message)
+		}
 	}
 	if source.Get("requestHeaderName").Text() != "" || source.Get("requestHost").Bool() {
 		source.Differs("in headgate, the limit applies to each client IP")
@@ -303,6 +327,9 @@ func convertBuffering(config framework.Field) framework.Map {
 	}
 	if size := config.Get("maxResponseBodyBytes"); size.Int() > 0 {
 		size.Differs("headgate does not limit the size of responses")
+	}
+	if expression := config.Get("retryExpression"); strings.Contains(expression.Text(), "ResponseCode") {
+		expression.Differs("a request is not repeated because of its status; set retry in the route's rule")
 	}
 	config.Note("headgate decides by itself how much of a body it keeps in memory, and retries failed connections")
 	return framework.Map{"proxy": proxy}
@@ -322,6 +349,9 @@ func convertCircuitBreaker(config framework.Field) framework.Map {
 	config.Note(
 		"broken connections and statuses of 500 or more count as failures; " +
 			"an open circuit breaker returns 503, and one successful trial request closes it")
+	if status := config.Get("responseCode"); status.Exists() && status.Int() != 503 {
+		status.Differs("an open circuit breaker returns 503")
+	}
 	percent := max(1, int(math.Round(ratio*100)))
 	return framework.Map{
 		"breaker": framework.Map{"failures": strconv.Itoa(percent) + "%", "pause": *framework.Duration(pause)},

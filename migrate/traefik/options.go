@@ -93,7 +93,7 @@ func (o options) addArguments(list framework.Field) {
 			}
 		}
 		key = strings.ToLower(key)
-		isList := strings.HasSuffix(key, "middlewares") || strings.HasSuffix(key, "ips")
+		isList := strings.HasSuffix(key, "middlewares") || strings.HasSuffix(key, "ips") || strings.HasSuffix(key, ".sans")
 		if previous := o[key]; previous != nil && isList {
 			value = previous.value + "," + value // Repeating a list flag appends to the list.
 		}

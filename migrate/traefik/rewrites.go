@@ -70,7 +70,7 @@ func defaultPort(scheme string) string {
 	return map[string]string{"http": "80", "https": "443"}[scheme]
 }
 
-const missingReplacedPathNote = "the pod does not get the header X-Replaced-Path"
+const noReplacedPathMessage = "the pod does not get the header X-Replaced-Path"
 
 // readURLTransform builds the simulation of a middleware. If the middleware cannot be converted, it returns nil and makes the routes
 // fail closed, because the rewrite or redirect may be all that keeps clients away from a path.
@@ -83,7 +83,7 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 		prefix := config.Get("prefix").Text()
 		return &urlTransform{addedPrefix: prefix, apply: func(r *request) { r.path = withLeadingSlash(prefix + r.path) }}
 	case "replacePath":
-		config.Get("path").Note(missingReplacedPathNote)
+		config.Get("path").Differs(noReplacedPathMessage)
 		path := config.Get("path").Text()
 		return &urlTransform{apply: func(r *request) { r.path = withLeadingSlash(path) }}
 	case "stripPrefix":
@@ -98,7 +98,7 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 	}
 	replacement := config.Get("replacement").Text()
 	if kind == "replacePathRegex" {
-		config.Get("replacement").Note(missingReplacedPathNote)
+		config.Get("replacement").Differs(noReplacedPathMessage)
 		return newRegexTransform(config, []string{config.Get("regex").Text()}, func(re *regexp.Regexp, r *request) bool {
 			r.path = withLeadingSlash(re.ReplaceAllString(r.path, replacement))
 			return true
@@ -440,6 +440,8 @@ func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (branches []b
 	return branches
 }
 
+const queryRedirectMessage = "unlike Traefik, headgate also redirects %s if the request has a query string"
+
 // effectWithQuery returns a range's effect, with "?" appended to the target of a redirect if Traefik drops the query. headgate's redirect
 // filter drops the query only if its target ends in "?".
 func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
@@ -452,9 +454,11 @@ func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	traefikTarget, convertedTarget := noQuery.path, p.effect.path
 	switch {
 	case traefikTarget != convertedTarget: // The range has paths like /x/api, and probePartialMatch has given it the target of /api itself.
-		c.from.Note("a path that contains %s, but does not equal it, is redirected to %s", p.literal, p.path)
-	case withQuery.redirectCode == 0: // Traefik does not redirect a request with a query, but headgate will.
-		c.from.Note("unlike Traefik, headgate also redirects %s if the request has a query string", p.sample)
+		c.from.Differs("a path that contains %s, but does not equal it, is redirected to %s", p.literal, p.path)
+	case withQuery.redirectCode == 0 && p.sample == "/": // Nearly always, such a redirect only leads to the application's start page.
+		c.from.Note(queryRedirectMessage, p.sample)
+	case withQuery.redirectCode == 0: // The query may carry the result of a login, which would then start again.
+		c.from.Differs(queryRedirectMessage, p.sample)
 	case withQuery.path == noQuery.path && !strings.ContainsAny(p.path, "?#"): // Traefik drops the query.
 		p.path += "?"
 	}

@@ -113,6 +113,7 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 	}
 	// The report does not count an object whose routes all lead to Traefik's built-in services, such as its dashboard.
 	t.Uncounted[object] = len(object.Get("spec.routes").Items()) > 0
+	var leftOut []framework.Field
 	for _, route := range object.Get("spec.routes").Items() {
 		r := t.routerOfRoute(s, object, route, tls)
 		if !r.service.isBuiltIn {
@@ -122,7 +123,7 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 			// /dashboard would fall through to a public rule such as /. Such a route stays, and fails closed.
 			mustKeepBlocking := r.restrictsAccess() && len(entryPoints) > 0
 			if !mustKeepBlocking {
-				route.Note("this route leads to Traefik's own pages, so it is left out; use 'headgate dashboard' instead")
+				leftOut = append(leftOut, route)
 				continue
 			}
 			route.FailClosed(
@@ -146,11 +147,20 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 			}
 		}
 	}
+	const message = "this route leads to Traefik's own pages, so it is left out; use 'headgate dashboard' instead"
+	for _, route := range leftOut {
+		if t.Uncounted[object] {
+			route.Note(message)
+		} else {
+			route.Differs(message)
+		}
+	}
 }
 
 func (t *translation) routerOfRoute(s scope, object *framework.Object, route framework.Field, tls *routerTLS) *router {
 	// The empty match takes all traffic. Only UDP routers keep it, because they have no rule.
 	r := &router{source: object, from: route, tls: tls, matches: []rule.Match{{}}}
+	// The kind is always Rule, the parser knows both syntaxes, and observability concerns only logs, metrics and traces.
 	for _, key := range []string{"kind", "syntax", "observability"} {
 		route.Get(key).MarkConverted()
 	}
@@ -187,7 +197,7 @@ func (t *translation) readIngress(install *installation, object *framework.Objec
 	priority := annotation(object, "router.priority").Int()
 	annotatedMatcher := annotation(object, "router.pathmatcher").Text()
 	tls := t.readIngressTLS(install, object)
-	annotation(object, "router.rulesyntax").MarkConverted()
+	annotation(object, "router.rulesyntax").MarkConverted() // The parser knows both syntaxes.
 	reportIgnoredAnnotations(object)
 	addRouter := func(from, backend framework.Field) *router {
 		r := &router{source: object, from: from, tls: tls, service: t.readIngressBackend(install, object.Namespace, backend)}

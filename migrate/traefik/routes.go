@@ -126,6 +126,7 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 	for _, claim := range rule.Order(claimsForRouters(routers, scheme, e.publicPort), interchangeable) {
 		r := claim.Target.router
 		hostListener := listener
+		e.redirectsToHTTPS = e.redirectsToHTTPS || scheme == "http" && claim.Target.scheme == "https"
 		if claim.StealsFrom != nil {
 			r.from.FailClosed("in headgate, this rule would get requests of %s, which has a higher priority; "+
 				"change the two rules so that their matches do not overlap", claim.StealsFrom.source)
@@ -171,6 +172,9 @@ func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 	selectsGRPC := slices.ContainsFunc(claim.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") })
 	// A GRPCRoute has no filters for rewrites, redirects or CORS.
 	needsHTTPFilter := slices.ContainsFunc(claimTarget.steps, func(st *step) bool { return st.urlTransform != nil || st.cors != nil })
+	if selectsGRPC && claimTarget.service.usesTLS {
+		claimTarget.from.Differs(noALPNMessage)
+	}
 	fitsGRPCRoute := onlyMatchesHeaders && selectsGRPC && !needsHTTPFilter
 	if len(claimTarget.service.h2cBackends) > 0 && fitsGRPCRoute {
 		return "GRPCRoute"
@@ -236,11 +240,12 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 					"list the methods of that rule explicitly, and convert again")
 			return anyMethod
 		}
-		r.from.Note("this route does not match methods that Gateway API does not support, such as PROPFIND")
+		r.from.Differs("this route does not match methods that Gateway API does not support, such as PROPFIND")
 	}
 	if m.OmittedMatcher != "" { // The match lacks a condition of the rule, so it would get too many requests.
 		r.from.FailClosed("Gateway API cannot match by %s", m.OmittedMatcher)
 	}
+	// The next two cases only add requests that Traefik has answered with 404, and those pass the same checks.
 	// A wildcard in Gateway API matches names at any depth, which may be more than Traefik's rule did.
 	if m.Host.IsWiderThanInTraefik() {
 		domain := m.Host.Name[len("*."):]

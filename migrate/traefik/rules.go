@@ -22,7 +22,9 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 	routeRule := &framework.Rule{From: []framework.Field{handler.from}}
 	routeRule.BackendRefs = handler.service.backends
 	routeRule.Filters = slices.Clone(handler.service.mirrors)
-	routeRule.SessionPersistence = handler.service.session
+	if session := handler.service.session; session != nil {
+		routeRule.SetSession(*session)
+	}
 	if handler.allowedClients != "" || handler.deniedClients != "" {
 		routeRule.Policies = append(routeRule.Policies, t.clientIPPolicy(handler))
 	}
@@ -100,7 +102,7 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		steps = steps[:b.redirectStep+1]
 		routeRule.BackendRefs = nil
 		routeRule.Filters = nil
-		routeRule.SessionPersistence = nil
+		routeRule.SessionPersistence, routeRule.Session = nil, framework.Session{}
 	}
 	rewritesPath := pathChange != nil && !redirects
 	isRewrite := func(st *step) bool { return st.urlTransform != nil && st.isRewrite }
@@ -108,12 +110,12 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	var requestHeaderEdits []header
 	for i, middleware := range steps {
 		// Traefik shows an authentication server the request as the earlier middlewares have changed it, but headgate shows it the original
-		// request. A different path could change the server's decision, so the rule fails closed. Different headers get only a note.
+		// request. A different path could change the server's decision, so the rule fails closed. Different headers only make it differ.
 		if middleware.callsAuthServer && rewritesPath && slices.ContainsFunc(steps[:i], isRewrite) {
 			routerField.FailClosed(
 				"its authentication server would see the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaderEdits) > 0 {
-			routerField.Note("the authentication server gets the request headers before the other middlewares change them")
+			routerField.Differs("the authentication server gets the request headers before the other middlewares change them")
 		}
 		routeRule.From = append(routeRule.From, middleware.from)
 		requestHeaderEdits = append(requestHeaderEdits, middleware.requestHeaders...)

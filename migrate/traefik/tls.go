@@ -2,6 +2,7 @@ package traefik
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -10,7 +11,6 @@ import (
 	"headgate/gateway/pki"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/framework"
-	"headgate/migrate/report"
 	"headgate/migrate/traefik/rule"
 )
 
@@ -20,6 +20,7 @@ import (
 type routerTLS struct {
 	secret      snapshot.Key
 	resolver    string // the name of the ACME certificate resolver, or ""
+	hasDomains  bool
 	passthrough bool
 	// optionsSpec is the spec of the TLS options that the router references, if any.
 	optionsSpec framework.Field
@@ -36,8 +37,8 @@ func (t *translation) readTLS(s scope, f framework.Field) *routerTLS {
 	if name := f.Get("secretName").Text(); name != "" {
 		tls.secret = snapshot.Key{Namespace: s.namespace, Name: name}
 	}
-	f.Get("store").MarkConverted()   // Traefik has only the default store.
-	f.Get("domains").MarkConverted() // headgate orders a separate certificate for each host.
+	f.Get("store").MarkConverted() // Traefik has only the default store.
+	tls.hasDomains = s.readDomains(f)
 	optionName := f.Get("options.name").Text()
 	optionNamespace := f.Get("options.namespace").Text()
 	if optionName != "" && optionName != "default" {
@@ -50,12 +51,13 @@ func (t *translation) readIngressTLS(in *installation, o *framework.Object) *rou
 	optionsRef := annotation(o, "router.tls.options")
 	tls := &routerTLS{resolver: annotation(o, "router.tls.certresolver").Text()}
 	for _, name := range o.Annotations(annotationPrefix + "router.tls.domains.") {
-		o.Annotation(name).MarkConverted()
+		in.addOrderedNames(tls.resolver, o.Annotation(name).Text())
+		tls.hasDomains = true
 	}
 	if name := optionsRef.Text(); name != "" && name != "default" {
 		tls.optionsSpec = t.findTLSOption(scope{installation: in}, name, "", optionsRef)
 	}
-	enablesTLS := annotation(o, "router.tls").Bool() || tls.resolver != "" || optionsRef.Exists()
+	enablesTLS := annotation(o, "router.tls").Bool() || tls.resolver != "" || tls.hasDomains || optionsRef.Exists()
 	if !enablesTLS {
 		return nil
 	}
@@ -195,12 +197,6 @@ func (t *translation) configureListenerTLS(
 	listener *framework.Listener, e *entryPoint, host string, routers []*router,
 ) (affectingFields []framework.Field) {
 	routers = routersForHost(routers, host)
-	resolver := e.option("http.tls.certresolver").value // A router's own ACME resolver overrides that of the entry point.
-	for _, r := range routers {
-		if r.tls != nil {
-			resolver = cmp.Or(r.tls.resolver, resolver)
-		}
-	}
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" {
 		affectingFields = append(affectingFields, optionsRef.from)
 	}
@@ -218,10 +214,7 @@ func (t *translation) configureListenerTLS(
 	for _, storeCert := range certsWithoutNames {
 		storeCert.Differs("the hosts of this certificate are unknown, so it is not offered; add its Secret or its Certificate to the input")
 	}
-	if resolver != "" {
-		listener.ACME = true
-		t.convertACMEResolver(e.installation, "certificatesresolvers."+resolver+".acme.")
-	}
+	t.configureACME(listener, e, host, routers)
 	// One of these certificates might have been meant for this host, so the warnings about them apply to its routes.
 	return append(affectingFields, certsWithoutNames...)
 }
@@ -269,18 +262,31 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 	if version := spec.Get("minVersion"); version.Text() == "VersionTLS10" || version.Text() == "VersionTLS11" {
 		version.Differs("headgate requires at least TLS 1.2; tls.protocols in headgate.yaml can allow older versions for all hostnames")
 	}
-	for key := range strings.FieldsSeq(
-		"maxVersion cipherSuites curvePreferences sniStrict alpnProtocols disableSessionTickets preferServerCipherSuites") {
-		if spec.Get(key).Exists() {
-			spec.Get(key).Note("this option is left out; the keys under tls in headgate.yaml apply to all hostnames")
-		}
-	}
+	reportHandshakeOptions(spec)
 	t.convertClientAuth(listener, spec)
 	// A field that no converter has read might restrict access, so the routes that depend on it must fail closed. The migration framework does
 	// that by itself for a TLSOption object, but not for options from a file or from Helm values.
 	if spec.Object().Kind != "TLSOption" {
 		spec.Get("labels").MarkConverted() // The chart only copies these labels to the TLSOption that it creates.
 		failClosedOnUnreadFields(spec)
+	}
+}
+
+func reportHandshakeOptions(spec framework.Field) {
+	const message = "this option is left out; the keys under tls in headgate.yaml apply to all hostnames"
+	protocols := spec.Get("alpnProtocols").Texts()
+	limitsClients := map[string]bool{
+		"maxVersion": spec.Get("maxVersion").Text() != "VersionTLS13", "cipherSuites": true, "curvePreferences": true,
+		"alpnProtocols": !slices.Contains(protocols, "h2") || !slices.Contains(protocols, "http/1.1"),
+		// These affect only unknown hostnames, or the cost of a handshake.
+		"sniStrict": false, "disableSessionTickets": false, "preferServerCipherSuites": false,
+	}
+	for _, key := range slices.Sorted(maps.Keys(limitsClients)) {
+		if option := spec.Get(key); option.Exists() && limitsClients[key] {
+			option.Differs(message)
+		} else if option.Exists() {
+			option.Note(message)
+		}
 	}
 }
 
@@ -310,32 +316,5 @@ func (t *translation) convertClientAuth(listener *framework.Listener, spec frame
 	mtlsGateway.Namespace = namespace // The references to the CA Secrets have no namespace, so the Gateway must be in that of the Secrets.
 	mtlsGateway.Spec.TLS = &gatewayv1.GatewayTLSConfig{
 		Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}},
-	}
-}
-
-func (t *translation) convertACMEResolver(in *installation, prefix string) {
-	storage := cmp.Or(in.get(prefix+"storage").value, "/data/acme.json") // the path in the Helm chart's examples
-	t.AddPlanStep(
-		"Import the certificates that Traefik has ordered, on one edge host. Without them, https fails from the moment you move the "+
-			"clients until new certificates are issued (docs/applications/certificates.md).",
-		report.Kubectl(in.namespace, "exec", "TRAEFIK-POD", "--", "cat", storage)+" | headgate certificates import -")
-	if email := in.get(prefix + "email"); email.value != "" {
-		t.RequestSetting(email.from, "acme.email", email.value)
-	}
-	if ca := in.get(prefix + "caserver"); ca.value != "" {
-		t.RequestSetting(ca.from, "acme.ca", ca.value)
-	}
-	dnsProvider := in.get(prefix + "dnschallenge.provider")
-	tlsChallenge := in.get(prefix + "tlschallenge")
-	switch {
-	case dnsProvider.value == "cloudflare":
-		t.RequestSetting(dnsProvider.from, "acme.challenge", "dns-01")
-		t.RequestSetting(dnsProvider.from, "acme.dns.cloudflareTokenFile", "/etc/headgate/cloudflare-token")
-		t.AddPlanStep("Put the API token of Cloudflare into /etc/headgate/cloudflare-token on each edge host, readable by the group headgate.")
-	case dnsProvider.value != "":
-		dnsProvider.from.Differs(
-			"headgate uses HTTP-01 challenges on port 80 instead; to keep using this DNS provider, set acme.dns.acmeSh or acme.dns.rfc2136")
-	case tlsChallenge.isTrue():
-		t.RequestSetting(tlsChallenge.from, "acme.challenge", "tls-alpn-01")
 	}
 }

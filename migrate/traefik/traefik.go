@@ -25,7 +25,9 @@ func Product() framework.Product {
 		Controllers:    []string{"traefik.io/"},
 		ClassNameHints: []string{"traefik"},
 		Images:         []string{"traefik:", "traefik@"},
-		Charts:         []string{"traefik"},
+		Charts:         []string{"traefik", rke2Chart},
+		ChartDefaults:  distributionDefaults,
+		TypicalValues:  typicalValues,
 		Annotations:    []string{annotationPrefix},
 		Harmless: []string{
 			annotationPrefix + "router.observability.*",
@@ -113,6 +115,15 @@ func conversionTable() []framework.Row {
 				"the defaults of the chart are assumed. A file in TOML makes all routes fail closed if it may restrict them",
 		},
 		{
+			From: "wildcards in `tls.domains` and `defaultGeneratedCert`", To: "`acme.wildcards`",
+			Note: "Give a DNS provider other than Cloudflare with `--set`. Otherwise the routes are different, because their hostnames " +
+				"would become public",
+		},
+		{
+			From: "`sticky`", To: "`sessionPersistence`",
+			Note: "Objects that shared a session are different, and so is a cookie with `domain` or `sameSite: none`",
+		},
+		{
 			From: "configuration that is named, but not in the input", To: "routes that fail closed",
 			Note: "All routes fail closed, since it may give an entry point middlewares: Helm values, `envFrom` of a Traefik without flags, " +
 				"and a ConfigMap or Secret that is mounted where Traefik reads its configuration. " +
@@ -193,6 +204,7 @@ func convert(c *framework.Conversion) {
 		t.readRoutes(o)
 	}
 	for _, in := range t.installations {
+		t.readSharedDomains(in)
 		for _, e := range in.entryPoints {
 			t.convertHTTPRouters(e)
 			t.convertStreamRouters(e)

@@ -136,6 +136,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	}
 	inputFiles.InlineValues(input)
 	inputFiles.AddUnreferencedValues(input, f.Products)
+	inputFiles.ReportUnclaimedValues(input, f.Products)
 	inputFiles.ReportUnexamined()
 	options.Restore = inputFiles.Restorer()
 	result, err := convert.Run(cmd.Context(), input, f.Options)

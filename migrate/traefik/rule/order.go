@@ -63,6 +63,15 @@ func (o *ordering[T]) giveBackBarePath(c Claim[T]) {
 	stolenPart.position = math.MaxInt
 	neverInterchangeable := func(_, _ T) bool { return false } // Traefik never sends the bare path to c, not even on a tie.
 	o.addOverlapClaims(&stolenPart, c.rank(), neverInterchangeable)
+	namesBarePath := func(at int) bool {
+		otherKind, path := o.claims[at].Path.ToGatewayAPI()
+		return otherKind == Exact && path == barePath
+	}
+	// Beside a protected exact /a, the proxy serves /a/ only if a rule names it exactly.
+	if c.Path.Has(barePath+"/") && slices.ContainsFunc(o.index.Find(stolenPart.Area()), namesBarePath) {
+		c.Path = NewPath(Exact, barePath+"/")
+		o.add(c)
+	}
 }
 
 // rank returns the match's precedence in Gateway API, for slices.Compare; the greater rank wins.

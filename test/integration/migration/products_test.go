@@ -50,6 +50,9 @@ func TestConvertedObjectsAnswerAsDocumented(t *testing.T) {
 						t.Errorf("%s: %s: the report has only %v", c.file, r.line, c.findings)
 					}
 				}
+				if c.checkOwnPaths(t) == 0 {
+					t.Errorf("%s: no request for a rule's own path has reached a rule", c.file)
+				}
 			}
 		})
 	}

@@ -1,6 +1,6 @@
 #= Gateway edge/contour-ct-clients: "caCertificateRefs":[{"group":"","kind":"Secret","name":"clients","namespace":"ct"}]
 #= HTTPRoute ct/auth: {"externalAuth":{"backendRef":{"name":"authserver","port":9443},"grpc":{},"protocol":"GRPC"}
-#= HTTPRoute ct/auth: {"backendRefs":[{"name":"web","port":80}],"matches":[{"path":{"type":"PathPrefix","value":"/public"}}]}
+#= HTTPRoute ct/auth: {"backendRefs":[{"name":"web","port":80}],"matches":[{"path":{"type":"PathPrefix","value":"/public"}},{"path":{"type":"Exact","value":"/public/"}}]}
 #= HTTPProxy ct/auth: {closed spec.routes[2].authPolicy.context
 #= BackendTLSPolicy ct/secure: "hostname":"secure.test"
 #= Gateway edge/contour: "hostname":"db.contour.test","name":"db.contour.test","port":443,"protocol":"TLS","tls":{"mode":"Passthrough"}
