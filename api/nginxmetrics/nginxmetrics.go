@@ -131,7 +131,7 @@ func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries can
 		// The labels of a sample must be in alphabetical order, in which canary and controller_* come before host.
 		labels := route.Labels(name)
 		labels.BeforeMethod = canary.labels + controllerLabels + "," + labels.BeforeMethod
-		relabeled = append(relabeled, labeledRoute{route, labels})
+		relabeled = append(relabeled, labeledRoute{route.WithoutLongBuckets(), labels}) // the bounds of ingress-nginx end at 10 s
 	}
 	return relabeled
 }

@@ -105,3 +105,13 @@ func TestHistogramsAndSizes(t *testing.T) {
 		}
 	}
 }
+
+func TestHistogramsKeepTheBoundsOfIngressNginx(t *testing.T) {
+	const response = "#has-long-buckets\n#route|0|0|0 1 0 0 0 0 0 0 0 0 0 0 9|0|||a.test|shop/web|web|80\n#long|4 2 1|0 0 0\n"
+	got := translate(t, response, admin.Status{}, &model.Model{})
+	const boundsOfIngressNginx = 12
+	if strings.Count(got, `le="`) != boundsOfIngressNginx || !strings.Contains(got, `le="10"} 1`+"\n") ||
+		!strings.Contains(got, `le="+Inf"} 10`+"\n") {
+		t.Errorf("got:\n%s", got)
+	}
+}

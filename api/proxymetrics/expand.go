@@ -72,6 +72,12 @@ func (r Report) writeUpstreams(w *Writer, name string) {
 				w.Sample(name, u.inFlight, u.label)
 			}
 		}
+	case "upstream_queued_requests":
+		for _, u := range r.upstreams {
+			if u.hasQueue {
+				w.Sample(name, u.queued, u.label)
+			}
+		}
 	case "upstream_panic":
 		for _, u := range r.upstreams {
 			w.Sample(name, u.panicking, u.label)
@@ -107,6 +113,13 @@ func (r *Route) Write(w *Writer, metric, outputName string, labels RouteLabels) 
 	}
 }
 
+// WithoutLongBuckets returns a copy of the route whose histograms have no bound above 10 s.
+func (r *Route) WithoutLongBuckets() *Route {
+	short := *r
+	short.requestDuration.hasLongBuckets, short.upstreamDuration.hasLongBuckets = false, false
+	return &short
+}
+
 func writeCounter(w *Writer, name string, value float64, labels RouteLabels) {
 	if value > 0 {
 		w.Sample(name, value, labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus)
@@ -119,7 +132,7 @@ func (h *histogram) write(w *Writer, part, name string, labels RouteLabels) {
 	}
 	switch part {
 	case "bucket":
-		w.writeBuckets(name, &h.buckets, labels)
+		w.writeBuckets(name, h, labels)
 	case "sum":
 		w.Sample(name, h.sumMilliseconds/1000, labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus)
 	case "count":
@@ -127,8 +140,8 @@ func (h *histogram) write(w *Writer, part, name string, labels RouteLabels) {
 	}
 }
 
-// bucketBounds returns the upper bounds of the histogram buckets, in seconds. They must equal BOUNDS in telemetry/series_store.lua,
-// which a test checks.
+// bucketBounds returns the upper bounds of the histogram buckets, in seconds. They must equal BOUNDS and LONG_BOUNDS in
+// telemetry/series_store.lua, which a test checks.
 func bucketBounds() [bucketCount]string {
-	return [...]string{"0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "5", "10", "+Inf"}
+	return [...]string{"0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "5", "10", "30", "120", "600", "+Inf"}
 }

@@ -72,8 +72,8 @@ sent_bytes_total{…,namespace="shop",port="80",service="cart"} 1500000000000000
 			`requests_total{host="",ingress="",kind="",method="GET",namespace="",port="",service="",status="404"} 3` + "\n",
 		},
 		"upstreams": {
-			// The upstream "a" has an empty field for the requests in flight, so it gets no sample upstream_requests.
-			"#upstream|5|3|1|1|0|b\n#upstream|2|0|0|0||a\n",
+			// The upstream "a" has empty fields for the requests in flight and in the queue, so it gets neither sample.
+			"#upstream|5|3|1|1|0|b|7\n#upstream|2|0|0|0||a|\n",
 			`upstream_peers{state="all",upstream="a"} 2
 upstream_peers{state="down",upstream="a"} 0
 upstream_peers{state="ejected",upstream="a"} 0
@@ -81,6 +81,7 @@ upstream_peers{state="all",upstream="b"} 5
 upstream_peers{state="down",upstream="b"} 1
 upstream_peers{state="ejected",upstream="b"} 3
 upstream_requests{upstream="b"} 0
+upstream_queued_requests{upstream="b"} 7
 upstream_panic{upstream="a"} 0
 upstream_panic{upstream="b"} 1
 `,
@@ -92,6 +93,23 @@ upstream_panic{upstream="b"} 1
 	}
 }
 
+func TestLongBucketsDivideTheLastBucket(t *testing.T) {
+	// Each line has one quick request, and nine that took over 10 s. The two lines have the same labels, and so are added up.
+	const route = "#route|0|0|0 1 0 0 0 0 0 0 0 0 0 0 9|0 0 0 0 0 0 0 0 0 0 0 0 1|||a\n#long|4 2 1|0 1 0\n"
+	got := expandSamples(t, "#has-long-buckets\n"+route+route)
+	for name, counts := range map[string]map[string]string{
+		"request":  {"10": "2", "30": "10", "120": "14", "600": "16", "+Inf": "20"},
+		"upstream": {"10": "0", "30": "0", "120": "2", "600": "2", "+Inf": "2"},
+	} {
+		for bound, count := range counts {
+			const labels = `host="a",ingress="",kind="",namespace="",port="",service=""`
+			if want := name + "_duration_seconds_bucket{" + labels + `,le="` + bound + `"} ` + count + "\n"; !strings.Contains(got, want) {
+				t.Errorf("no %sin:\n%s", want, got)
+			}
+		}
+	}
+}
+
 func TestMalformedLinesAreRefused(t *testing.T) {
 	for _, response := range []string{
 		"#route\n",                    // no fields
@@ -99,7 +117,9 @@ func TestMalformedLinesAreRefused(t *testing.T) {
 		"#route|0|0|0|0|GET/200||a\n", // no request count
 		"#route|0|0|0|0|||cut.of",     // no final newline
 		"#upstream|1|0\n",             // too few fields
-		"#route|0|0|0" + strings.Repeat(" 1", bucketCount+1) + "|0|||a\n", // too many buckets
+		"#route|0|0|0" + strings.Repeat(" 1", shortBuckets+2) + "|0|||a\n", // too many buckets
+		"#long|1 0 0|1 0 0\n",               // no route
+		"#route|0|0|0|0|||a\n#long|1 0|1\n", // too few long buckets
 	} {
 		if _, err := Parse([]byte(strings.ReplaceAll(response, "|", "\t"))); err == nil {
 			t.Errorf("%q was accepted", response)
@@ -110,7 +130,9 @@ func TestMalformedLinesAreRefused(t *testing.T) {
 func TestBucketBoundsMatchLua(t *testing.T) {
 	source, err := os.ReadFile("../../lua/headgate/telemetry/series_store.lua")
 	bounds := bucketBounds() // the last bound is +Inf, which the Lua code does not list
-	if want := "BOUNDS = { " + strings.Join(bounds[:bucketCount-1], ", ") + " }"; !strings.Contains(string(source), want) {
-		t.Errorf("series_store.lua has no %s (%v)", want, err)
+	for name, list := range map[string][]string{".BOUNDS": bounds[:shortBuckets], ".LONG_BOUNDS": bounds[shortBuckets:unboundedBucket]} {
+		if want := name + " = { " + strings.Join(list, ", ") + " }"; !strings.Contains(string(source), want) {
+			t.Errorf("series_store.lua has no %s (%v)", want, err)
+		}
 	}
 }

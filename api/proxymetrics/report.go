@@ -1,20 +1,27 @@
 // Package proxymetrics reads the metrics that the proxy reports, and writes them in Prometheus's text format.
 //
-// A route has about 30 series, so the text for 10,000 routes takes over 40 MiB. No process ever holds that text. The proxy sends one
+// A route has about 40 series, so the text for 10,000 routes takes over 40 MiB. No process ever holds that text. The proxy sends one
 // compact line for each route and upstream (lua/headgate/telemetry/exposition.lua), and this package expands the lines while the
 // daemon writes its response. Tabs separate the fields, which are shown with "|" here:
 //
 //	#route|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port|kind
 //	#route|300|4096|27 2 0 1|0|GET/200=2 POST/403=1|forbidden=1|shop.test|shop/web|cart|80
 //
-//	#upstream|endpoints|ejected|down|panic|requests in flight|ID
-//	#upstream|3|1|0|0||shop/cart/80
+//	#long|request durations|upstream durations
+//	#long|2 1 0|3 0 0
+//
+//	#upstream|endpoints|ejected|down|panic|requests in flight|ID|queued requests
+//	#upstream|3|1|0|0||shop/cart/80|
 //
 // The two duration fields are histograms. The first number is the sum in milliseconds. The others are the counts of the buckets, without
 // trailing zeros. So "27 2 0 1" is three requests that took 27 ms in total: two in the first bucket, and one in the third.
 //
-// The example route has no kind, which means Ingress. The example upstream has an empty field, because the proxy does not count its
-// requests in flight. The lines start with "#", so a daemon of an older release treats them as comments.
+// A route's last bucket has all requests above 10 s. If it is not empty, a line "#long" follows, and says how many of them belong to the
+// buckets up to 30, 120 and 600 s. The line "#has-long-buckets" announces that. Workers of release 1.1, which respond until the first
+// reload of an upgrade, send neither.
+//
+// The example route has no kind, which means Ingress. The example upstream has empty fields, because it has no queue, and the proxy does
+// not count its requests in flight. The lines start with "#", so a daemon of an older release treats them as comments.
 package proxymetrics
 
 import (
@@ -46,12 +53,18 @@ type Route struct {
 	failures                          []namedCount // by reason
 }
 
-const bucketCount = 12
+const (
+	// shortBuckets is the number of buckets up to 10 s, and longBuckets that of the further ones with a bound.
+	shortBuckets, longBuckets = 11, 3
+	bucketCount               = shortBuckets + longBuckets + 1
+	unboundedBucket           = bucketCount - 1
+)
 
 type histogram struct {
 	sumMilliseconds float64
 	count           float64
 	buckets         [bucketCount]float64 // not cumulative
+	hasLongBuckets  bool
 }
 
 type namedCount struct {
@@ -68,6 +81,8 @@ type upstream struct {
 	panicking      float64
 	inFlight       float64
 	countsInFlight bool // false if the proxy does not count requests in flight for this upstream
+	queued         float64
+	hasQueue       bool
 }
 
 // Parse reads a response of GET /v1/metrics. It fails if a compact line is malformed, or if the response is cut off within a line.
@@ -82,6 +97,10 @@ func Parse(response []byte) (Report, error) {
 			p.err = errors.New("it is cut off")
 		case lineType == "#route":
 			p.addRoute(fields)
+		case lineType == "#has-long-buckets":
+			p.hasLongBuckets = true
+		case lineType == "#long":
+			p.addLongBuckets(fields)
 		case lineType == "#upstream":
 			p.addUpstream(fields)
 		default:
@@ -107,6 +126,9 @@ type parser struct {
 	report Report
 	routes map[RouteKey]*Route
 	err    error // the first error
+
+	lastRoute      *Route
+	hasLongBuckets bool
 }
 
 // Lines with equal labels are added up, because Prometheus rejects duplicate series. For example, the proxy sends two lines whose labels
@@ -140,6 +162,7 @@ func (p *parser) addRoute(line string) {
 		p.routes[key] = route
 		p.report.Routes = append(p.report.Routes, route)
 	}
+	p.lastRoute = route
 	route.receivedBytes += p.parseNumber(fields[receivedField])
 	route.sentBytes += p.parseNumber(fields[sentField])
 	p.addHistogram(&route.requestDuration, fields[requestDurationField])
@@ -151,9 +174,13 @@ func (p *parser) addRoute(line string) {
 func (p *parser) addHistogram(h *histogram, field string) {
 	sum, buckets, _ := strings.Cut(field, " ")
 	h.sumMilliseconds += p.parseNumber(sum)
+	h.hasLongBuckets = p.hasLongBuckets
 	bucket := 0
 	for word := range strings.FieldsSeq(buckets) {
-		if bucket == bucketCount {
+		switch bucket {
+		case shortBuckets:
+			bucket = unboundedBucket
+		case bucketCount:
 			p.err = errors.New("a histogram has too many buckets")
 			return
 		}
@@ -161,6 +188,23 @@ func (p *parser) addHistogram(h *histogram, field string) {
 		h.buckets[bucket] += count
 		h.count += count
 		bucket++
+	}
+}
+
+func (p *parser) addLongBuckets(line string) {
+	if p.lastRoute == nil {
+		p.err = errors.New("it follows no route")
+		return
+	}
+	for _, h := range []*histogram{&p.lastRoute.requestDuration, &p.lastRoute.upstreamDuration} {
+		var field, word string
+		field, line, _ = strings.Cut(line, "\t")
+		for i := range longBuckets {
+			word, field, _ = strings.Cut(field, " ")
+			count := p.parseNumber(word)
+			h.buckets[shortBuckets+i] += count
+			h.buckets[unboundedBucket] -= count
+		}
 	}
 }
 
@@ -185,6 +229,7 @@ func (p *parser) addUpstream(line string) {
 		panicField
 		inFlightField
 		idField
+		queuedField
 		fieldCount
 	)
 	var fields [fieldCount]string
@@ -196,6 +241,8 @@ func (p *parser) addUpstream(line string) {
 		panicking:      p.parseNumber(fields[panicField]),
 		inFlight:       p.parseNumber(cmp.Or(fields[inFlightField], "0")),
 		countsInFlight: fields[inFlightField] != "",
+		queued:         p.parseNumber(cmp.Or(fields[queuedField], "0")),
+		hasQueue:       fields[queuedField] != "",
 		label:          Label("upstream", fields[idField]),
 	})
 }

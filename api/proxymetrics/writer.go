@@ -43,7 +43,7 @@ func (w *Writer) Sample(name string, value float64, labels ...string) {
 }
 
 // Buckets are four fifths of a scrape, so the text that their lines share is put together only once.
-func (w *Writer) writeBuckets(name string, counts *[bucketCount]float64, labels RouteLabels) {
+func (w *Writer) writeBuckets(name string, h *histogram, labels RouteLabels) {
 	text := append(w.buffer, w.heading...)
 	w.heading = ""
 	start := len(text)
@@ -53,10 +53,13 @@ func (w *Writer) writeBuckets(name string, counts *[bucketCount]float64, labels 
 	shared := text[start:]
 	var cumulative float64
 	for i, bound := range bucketBounds() {
+		cumulative += h.buckets[i]
+		if isLong := i >= shortBuckets && i != unboundedBucket; isLong && !h.hasLongBuckets {
+			continue
+		}
 		if i > 0 {
 			text = append(text, shared...)
 		}
-		cumulative += counts[i]
 		text = append(append(text, bound...), `"} `...)
 		text = append(appendNumber(text, cumulative), '\n')
 	}

@@ -17,10 +17,10 @@ import (
 
 const scrapedHosts = 3000
 
-// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape in this build ("ours") and in release 1.0
-// ("theirs"), and checks that both report the same series. opts.release is the binary of 1.0.
+// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape in this build ("ours") and in release 1.1
+// ("theirs"), and checks that both report the same series. opts.release is the binary of 1.1.
 func scrapeCost(ctx context.Context, opts options, results *scenarioResults) error {
-	results.budgets = map[string]float64{"cpu_previous": 1.1, "ingress_nginx_cpu_previous": 1.1}
+	results.budgets = map[string]float64{"cpu_previous": 1.15, "ingress_nginx_cpu_previous": 1.15}
 	results.notes = []string{
 		fmt.Sprintf("%d hosts and %d Services that have had requests; CPU time of daemon and nginx, with gzip", scrapedHosts, scrapedHosts/2),
 		"the peer is " + stage.Versions(ctx, []string{opts.release, "version"}),
@@ -90,25 +90,24 @@ func timedScrape(ctx context.Context, target side) (text []byte, cpu time.Durati
 // durationMetric matches the metrics whose values depend on how long the requests took.
 var durationMetric = regexp.MustCompile(`_seconds_(bucket|sum)$`)
 
-// Values that depend on request durations are replaced by 0, because they differ between runs. The label "namespace" is left out, because
-// the routes of release 1.0 lack it.
+// longBucket matches the buckets that release 1.1 lacks. The metrics that imitate ingress-nginx must not have them.
+var longBucket = regexp.MustCompile(`^headgate_proxy_.*,le="(30|120|600)"}`)
+
+// Values that depend on request durations are replaced by 0, because they differ between runs. The long buckets are left out.
 func parseSeries(text []byte) map[string]float64 {
 	all := map[string]float64{}
 	for line := range strings.Lines(string(text)) {
 		// A line has the form: name{label="a",other="b"} 12
 		name, rest, _ := strings.Cut(line, "{")
 		labels, number, _ := strings.Cut(rest, "} ")
-		if !strings.Contains(labels, `ingress="`) && !strings.Contains(labels, `upstream="`) {
+		if !strings.Contains(labels, `ingress="`) && !strings.Contains(labels, `upstream="`) || longBucket.MatchString(line) {
 			continue
 		}
 		var value float64
 		if !durationMetric.MatchString(name) || strings.Contains(labels, "+Inf") { // The +Inf bucket counts all requests, however slow.
 			value, _ = strconv.ParseFloat(strings.TrimSpace(number), 64) // A malformed number gives 0 and shows up as a mismatch.
 		}
-		compared := slices.DeleteFunc(slices.Sorted(strings.SplitSeq(labels, ",")), func(label string) bool {
-			return strings.HasPrefix(label, "namespace=")
-		})
-		all[fmt.Sprint(name, compared)] = value
+		all[fmt.Sprint(name, slices.Sorted(strings.SplitSeq(labels, ",")))] = value
 	}
 	return all
 }

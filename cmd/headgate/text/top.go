@@ -142,7 +142,7 @@ func formatPercent(share float64) string {
 	return fmt.Sprintf("%.1f%%", 100*share)
 }
 
-// Latencies come from a histogram, so only the bound is known for the first bucket (up to 5 ms) and the last (over 10 s).
+// Latencies come from a histogram, so only the bound is known for the first bucket (up to 5 ms) and the last (over 10 minutes).
 func formatLatency(ms float64) string {
 	switch {
 	case ms == 0:
@@ -153,8 +153,10 @@ func formatLatency(ms float64) string {
 		return fmt.Sprintf("%.0fms", ms)
 	case ms < 10000:
 		return fmt.Sprintf("%.1fs", ms/1000)
+	case ms < 600_000:
+		return fmt.Sprintf("%.0fs", ms/1000)
 	}
-	return ">10s"
+	return ">600s"
 }
 
 func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {

@@ -66,11 +66,40 @@ local function write_route(buf, label, series, failures)
     buf:put("\t", failures or "", "\t", label_fields, "\n")
 end
 
+local function last_bucket_of(series, sum_slot)
+    return series.slot[sum_slot - 1 + BUCKETS]
+end
+
+--- Write the long buckets that have a bound. They are read after the series, so a flush in between may have added to them. Their sum is
+-- therefore capped at `total`, the series' last bucket, or the daemon's cumulative buckets would exceed the count of all requests.
+local function write_long_buckets(buf, counts, offset, total)
+    for bucket = 1, #series_store.LONG_BOUNDS do
+        local count = min(counts[offset + bucket - 1], total)
+        total = total - count
+        buf:put(bucket == 1 and "\t" or " ", count)
+    end
+end
+
+--- If the route has had requests of more than 10 s, follow its line with one such as "#long|2 1 0|3 0 0". It has the long buckets of the
+-- request durations and of the upstream durations. It is a line of its own, because a daemon of release 1.1 rejects a longer histogram.
+local function write_long_line(buf, dict, id, series)
+    local long_requests = last_bucket_of(series, series_store.DURATION_SLOT)
+    local long_responses = last_bucket_of(series, series_store.UPSTREAM_TIME_SLOT)
+    if long_requests + long_responses > 0 then
+        local counts = series_store.read_long(dict, id)
+        buf:put("#long")
+        write_long_buckets(buf, counts, series_store.LONG_DURATION_OFFSET, long_requests)
+        write_long_buckets(buf, counts, series_store.LONG_UPSTREAM_TIME_OFFSET, long_responses)
+        buf:put("\n")
+    end
+end
+
 --- @treturn table a list of { labels, series } for the upstreams that have counters, such as retries. `labels` is in Prometheus's format.
 --   The upstreams are collected here because the dict stores their series together with those of the routes.
 local function write_routes_and_list_upstreams(dict, buf, send_chunk, yield)
     local upstreams = {}
     local series = SERIES()
+    buf:put("#has-long-buckets\n")
     for id = 1, dict:get("next") or 0 do
         local label = dict:get("label/" .. id)
         if label then
@@ -81,6 +110,7 @@ local function write_routes_and_list_upstreams(dict, buf, send_chunk, yield)
                 upstreams[#upstreams + 1] = { labels = labels, series = SERIES(series) } -- a copy, because `series` is reused
             else
                 write_route(buf, label, series, series_store.failures_text(dict, id))
+                write_long_line(buf, dict, id, series)
             end
         end
         if id % ITEMS_PER_CHUNK == 0 then
@@ -93,17 +123,18 @@ local function write_routes_and_list_upstreams(dict, buf, send_chunk, yield)
 end
 
 --- Write the compact line of each upstream in use. For example, with | in place of each tab:
---   #upstream|5|1|0|0|12|shop/web/80
+--   #upstream|5|1|0|0|12|shop/web/80|3
 -- The fields are:
 --   5, 1, 0      the numbers of all, ejected and unhealthy endpoints
 --   0            1 in panic mode, in which ejections are ignored because there are too many; otherwise 0
 --   12           the requests in flight; empty if they are not counted
 --   shop/web/80  the upstream's ID
+--   3            the requests in its queue; empty if it has none
 local function write_used_upstreams(for_each_used_upstream, buf, send_chunk)
     local count = 0
     for_each_used_upstream(function(summary)
         buf:put("#upstream\t", summary.peers, "\t", summary.ejected, "\t", summary.down, "\t", summary.panic and 1 or 0)
-        buf:put("\t", summary.inFlight or "", "\t", summary.upstream, "\n")
+        buf:put("\t", summary.inFlight or "", "\t", summary.upstream, "\t", summary.hasQueue and summary.queued or "", "\n")
         count = count + 1
         if count % ITEMS_PER_CHUNK == 0 then
             send_chunk(buf:get())

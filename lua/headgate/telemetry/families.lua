@@ -36,7 +36,7 @@ return {
         "Requests that got 503 because of a limit of their Service port: too many in flight (limit), "
         .. "or no endpoint became free in time (queue)." },
     { "headgate_proxy_limited_total", "counter", "by, per, policy",
-        "Requests that got 429 from a limit of a policy." },
+        "Requests that got 429 from a limit of a policy. The label per is its period, or concurrent." },
     { "headgate_proxy_policy_refusals_total", "counter", "policy, check, reason",
         "Requests that the access control of a policy (clients, authenticate or allow) has refused. Browsers "
         .. "that are sent to a login count, too, with the reason no-credentials." },
@@ -62,6 +62,8 @@ return {
         .. "down by a health check." },
     { "headgate_proxy_upstream_requests", "gauge", "upstream",
         "Requests in flight to the endpoints of a Service port. Only some Service ports count them." },
+    { "headgate_proxy_upstream_queued_requests", "gauge", "upstream",
+        "Requests that wait in the queue of a Service port." },
     { "headgate_proxy_upstream_panic", "gauge", "upstream",
         "1 while too many endpoints are down or ejected, so that the proxy uses the unhealthy ones too." },
     { "headgate_proxy_cache_requests_total", "counter", "policy, result",

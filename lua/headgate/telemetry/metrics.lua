@@ -24,9 +24,9 @@ local mt = { __index = _M }
 local RECEIVED_SLOT, SENT_SLOT = series_store.RECEIVED_SLOT, series_store.SENT_SLOT
 local DURATION_SLOT, UPSTREAM_TIME_SLOT = series_store.DURATION_SLOT, series_store.UPSTREAM_TIME_SLOT
 local ROUTE_SLOTS, CODES_PER_STATUS = series_store.ROUTE_SLOTS, series_store.CODES_PER_STATUS
-local bucket_of = series_store.bucket
+local bucket_of, LAST_BUCKET = series_store.bucket, series_store.BUCKETS
 
--- The number of named fields in an entry: label, is_dirty, codes and failures.
+-- The number of named fields in an entry: label, is_dirty, codes and failures. Few entries also get the field `long`.
 local ENTRY_FIELDS = 4
 local SWITCHING_PROTOCOLS = 101
 local LOCK_SECONDS = 1
@@ -156,6 +156,14 @@ local function untrack_upgrade(self)
     end
 end
 
+--- entry.long has the counts of the long buckets by position, without the empty ones.
+local function count_long(entry, offset, seconds)
+    local long = entry.long or {}
+    local position = offset + series_store.long_bucket(seconds)
+    long[position] = (long[position] or 0) + 1
+    entry.long = long
+end
+
 --- Call this in the log phase.
 function _M:count(status, reason)
     local get, get_integer = self.get, self.get_integer
@@ -178,11 +186,17 @@ function _M:count(status, reason)
         local bucket_slot = DURATION_SLOT + bucket_of(seconds)
         entry[DURATION_SLOT] = entry[DURATION_SLOT] + seconds
         entry[bucket_slot] = entry[bucket_slot] + 1
+        if bucket_slot == DURATION_SLOT + LAST_BUCKET then
+            count_long(entry, series_store.LONG_DURATION_OFFSET, seconds)
+        end
         local upstream_seconds = last_upstream_time(self)
         if upstream_seconds then
             bucket_slot = UPSTREAM_TIME_SLOT + bucket_of(upstream_seconds)
             entry[UPSTREAM_TIME_SLOT] = entry[UPSTREAM_TIME_SLOT] + upstream_seconds
             entry[bucket_slot] = entry[bucket_slot] + 1
+            if bucket_slot == UPSTREAM_TIME_SLOT + LAST_BUCKET then
+                count_long(entry, series_store.LONG_UPSTREAM_TIME_OFFSET, upstream_seconds)
+            end
         end
     end
     if self.open_upgrades > 0 then
@@ -205,6 +219,9 @@ local function reset_entry(entry, traffic)
     end
     if traffic and #entry == ROUTE_SLOTS then
         traffic.route(entry)
+    end
+    if entry.long then -- assigning nil to a missing field would enlarge the table
+        entry.long = nil
     end
     for i = 1, #entry do
         entry[i] = 0

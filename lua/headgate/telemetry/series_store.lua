@@ -4,6 +4,7 @@
 --   free                    a list of IDs that can be reused
 --   id/<label>, label/<id>  the mapping between labels and IDs
 --   v/<id>                  the series, which has a fixed size, so that nginx updates it in place
+--   long/<id>               a route's long buckets, if any of its requests took more than 10 s
 --   f/<id>                  a route's failures, such as "no-route=3 forbidden=1"
 --   gone/<id>               the time at which the route was found to be deleted
 --   format                  the version of the struct in v/<id>
@@ -20,6 +21,12 @@ local _M = {}
 
 --- The upper bounds of the histogram buckets, in seconds. An additional bucket holds larger values.
 _M.BOUNDS = { 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10 }
+--- The "long buckets" divide that additional bucket, which still counts all their requests. They are stored beside the series, because
+-- workers of release 1.1 add to the same series during an upgrade, and know only its size. As above, a last bucket holds larger values.
+_M.LONG_BOUNDS = { 30, 120, 600 }
+_M.LONG_BUCKETS = #_M.LONG_BOUNDS + 1
+--- In a list of long buckets, those of the request duration come first. These are the numbers of entries before each histogram.
+_M.LONG_DURATION_OFFSET, _M.LONG_UPSTREAM_TIME_OFFSET = 0, _M.LONG_BUCKETS
 --- The methods that are counted separately. A method is stored as its index in this list.
 _M.METHODS = {
     "GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "CONNECT", "TRACE", "OTHER",
@@ -57,10 +64,13 @@ typedef struct {
     double count[65];
     uint16_t code[65];
 } headgate_series;
+typedef struct { double count[8]; } headgate_long_buckets;
 ]]
 local FORMAT = 1
 local SERIES_BYTES = ffi.sizeof("headgate_series")
 local scratch_series = ffi.new("headgate_series")
+local LONG_BYTES = ffi.sizeof("headgate_long_buckets")
+local scratch_long = ffi.new("headgate_long_buckets")
 -- A sweep yields more often than a flush, because it may have to decode a host's configuration for each label.
 local SWEPT_PER_YIELD = 10
 --- The series of a deleted route are kept for this long, so that a scrape still sees their final values.
@@ -82,6 +92,14 @@ function _M.bucket(seconds)
     return 12
 end
 
+--- `seconds` must be above the last of _M.BOUNDS.
+function _M.long_bucket(seconds)
+    if seconds <= 30 then return 1 end
+    if seconds <= 120 then return 2 end
+    if seconds <= 600 then return 3 end
+    return 4
+end
+
 --- Empties the whole dict if its series have another format.
 function _M.prepare(dict)
     if dict:get("format") ~= FORMAT then
@@ -98,6 +116,7 @@ local function new_id(dict, label)
     if not id or not dict:safe_set("label/" .. id, label) then
         return nil
     end
+    dict:delete("long/" .. id) -- release 1.1 leaves this key behind when it frees an ID
     local ok, err = dict:safe_add("id/" .. label, id)
     if ok then
         return id
@@ -115,6 +134,22 @@ function _M.read(dict, id, series)
     end
     ffi.fill(series, SERIES_BYTES)
     return false
+end
+
+--- @return a C array with the long buckets of both histograms, which is valid until the next call
+function _M.read_long(dict, id)
+    if not dict_bytes.get(dict, "long/" .. id, scratch_long, LONG_BYTES) then
+        ffi.fill(scratch_long, LONG_BYTES)
+    end
+    return scratch_long.count
+end
+
+local function add_long(dict, id, long)
+    local counts = _M.read_long(dict, id)
+    for i, n in pairs(long) do
+        counts[i - 1] = counts[i - 1] + n
+    end
+    return dict_bytes.safe_set(dict, "long/" .. id, scratch_long, LONG_BYTES)
 end
 
 function _M.decode(series, k)
@@ -174,6 +209,9 @@ function _M.add(dict, entry)
         end
     end
     local stored = dict_bytes.safe_set(dict, "v/" .. id, scratch_series, SERIES_BYTES)
+    if stored and entry.long then
+        stored = add_long(dict, id, entry.long)
+    end
     if stored and entry.failures then
         stored = add_failures(dict, id, entry.failures)
     end
@@ -183,6 +221,7 @@ end
 local function delete_series(dict, id, label)
     dict:delete("id/" .. label)
     dict:delete("v/" .. id)
+    dict:delete("long/" .. id)
     dict:delete("f/" .. id)
     dict:delete("gone/" .. id)
     dict:delete("label/" .. id)

@@ -3,6 +3,7 @@
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 
+local new_array = require "headgate.ffi.array"
 local series_store = require "headgate.telemetry.series_store"
 local outbox = require "headgate.telemetry.outbox"
 
@@ -27,6 +28,10 @@ local RECORD_BYTES = ffi.sizeof("headgate_traffic")
 -- If the queue has less free space than this, all routes are merged into one record, so that at least the totals stay complete.
 local MIN_FREE_BYTES = 4 * 1024 * 1024
 local MERGED_LABEL = "\1" -- marks that merged record for the daemon
+-- The struct cannot grow, because a daemon of release 1.1 may read it. So a record with requests of more than 30 s is followed by an empty
+-- one. Its label consists of this byte, the long buckets from the second on as 32-bit counts, and the label of the route.
+local LONG_MARK = "\2"
+local SENT_LONG_BUCKETS = series_store.LONG_BUCKETS - 1
 
 --- @treturn table call its functions in this order, without yielding in between. Repeat code() and route() for each route.
 --   begin()
@@ -35,15 +40,35 @@ local MERGED_LABEL = "\1" -- marks that merged record for the daemon
 --   send()
 function _M.new(deps)
     local record = ffi.new("headgate_traffic")
+    local long, has_long = new_array("int32_t[?]", SENT_LONG_BUCKETS), false
     local records = buffer.new()
     local second = 0
     local per_route = true
     local self = {}
 
-    local function append_record(label)
+    local function put_record(label)
         record.second, record.label_bytes = second, #label
         records:putcdata(record, RECORD_BYTES):put(label)
         ffi.fill(record, RECORD_BYTES)
+    end
+
+    local function append_record(label)
+        put_record(label)
+        if has_long then
+            put_record(LONG_MARK .. ffi.string(long, ffi.sizeof(long)) .. label)
+            ffi.fill(long, ffi.sizeof(long))
+            has_long = false
+        end
+    end
+
+    local function add_long(counts)
+        for i = 1, SENT_LONG_BUCKETS do
+            local n = counts[series_store.LONG_DURATION_OFFSET + 1 + i]
+            if n then
+                long[i - 1] = long[i - 1] + n
+                has_long = true
+            end
+        end
     end
 
     function self.begin()
@@ -65,6 +90,9 @@ function _M.new(deps)
         record.sent = record.sent + entry[SENT]
         for bucket = 1, BUCKETS do
             record.durations[bucket - 1] = record.durations[bucket - 1] + entry[DURATION + bucket]
+        end
+        if entry.long then
+            add_long(entry.long)
         end
         if per_route then
             append_record(entry.label)

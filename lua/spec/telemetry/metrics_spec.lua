@@ -126,6 +126,66 @@ describe("metrics", function()
         assert.equal(3, scraped['headgate_proxy_connections{state="active"}'])
     end)
 
+    describe("of long requests", function()
+        local label = series_label.label("a.test", SOURCE)
+
+        local function buckets_from_10(name)
+            local scraped, list = scrape(), {}
+            for i, bound in ipairs({ "10", "30", "120", "600", "+Inf" }) do
+                list[i] = scraped[("headgate_proxy_%s_duration_seconds_bucket{%s,le=\"%s\"}"):format(name, PROMETHEUS_LABELS, bound)]
+            end
+            return list
+        end
+
+        local function count_and_flush(seconds, upstream_time)
+            count_request(worker, label, { seconds = seconds, upstream_time = upstream_time })
+            worker:tick(false)
+        end
+
+        it("have buckets up to 600 s", function()
+            for _, seconds in ipairs({ 10, 10.001, 30, 31, 120, 121, 600, 601 }) do
+                count_and_flush(seconds, "45.000")
+            end
+            count_and_flush(1) -- it reuses the entry, which must not keep its long buckets
+            assert.same({ 2, 4, 6, 8, 9 }, buckets_from_10("request"))
+            assert.same({ 0, 0, 8, 8, 8 }, buckets_from_10("upstream"))
+            for i, bound in ipairs(series_store.LONG_BOUNDS) do
+                assert.same({ i, i + 1 }, { series_store.long_bucket(bound), series_store.long_bucket(bound + 0.001) })
+            end
+        end)
+
+        it("keep the record that workers of release 1.1 add to", function()
+            count_and_flush(20)
+            assert.same({ 1, 880 }, { dict:get("format"), #dict:get("v/" .. dict:get("id/" .. label)) })
+            -- Such a worker adds only to the last bucket of that record.
+            count_request(worker, label, { seconds = 20 })
+            worker.entries[label].long = nil
+            worker:tick(false)
+            assert.same({ 0, 1, 1, 1, 2 }, buckets_from_10("request"))
+        end)
+
+        it("never exceed the count of all requests", function()
+            count_and_flush(20)
+            local key = "v/" .. dict:get("id/" .. label)
+            local earlier_record = dict:get(key)
+            count_and_flush(20)
+            count_and_flush(200)
+            dict:safe_set(key, earlier_record) -- as if the scrape had read the record before those flushes
+            assert.same({ 0, 1, 1, 1, 1 }, buckets_from_10("request"))
+        end)
+
+        it("are deleted with their route", function()
+            count_and_flush(20)
+            local key = "long/" .. dict:get("id/" .. label)
+            assert.is_string(dict:get(key))
+            deleted_labels[label] = true
+            worker:sweep()
+            now = now + series_store.GONE_SECONDS
+            worker:sweep()
+            assert.is_nil(dict:get(key))
+        end)
+    end)
+
     it("puts durations into cumulative buckets, and leaves out tunnels", function()
         local label = series_label.label("a.test", SOURCE)
         for _, seconds in ipairs({ 0, 0.004, 0.03, 0.2, 3, 60 }) do

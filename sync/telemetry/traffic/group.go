@@ -96,7 +96,14 @@ type statsRequest struct {
 	RouteLimit int    `json:"routes"`
 }
 
-// statsHeader is the JSON part of the response. The binary body holds the steps, followed by the counts of each route in Labels.
+// sentStep is a step in the body of a response.
+type sentStep struct {
+	Number uint32
+	Counts basicCounts
+}
+
+// statsHeader is the JSON part of the response. The binary body holds the steps, followed by the basicCounts of each route in Labels.
+// It ends with the longCounts of all these, in the same order. Hosts of release 1.1 neither send nor read that part.
 type statsHeader struct {
 	Unavailable string  `json:"unavailable,omitempty"`
 	Seconds     float64 `json:"seconds"` // the length of the period that Window covers
@@ -116,21 +123,25 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	if m.pollErr != nil {
 		response.Head.Unavailable = m.pollErr.Error()
 	}
+	var long []longCounts
 	firstStep := max(request.Since, currentStep-hourSteps)
 	for number := firstStep; number <= currentStep && response.Head.StepCount < stepsPerResponse; number++ {
 		if c, found := lastHour.find(number); found {
 			// binary.Append cannot fail for a type of fixed size.
-			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, step{Number: number, Counts: *c})
+			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, sentStep{Number: number, Counts: c.basicCounts})
+			long = append(long, c.LongDurations)
 			response.Head.StepCount++
 		}
 	}
 	failures, failuresJSONBytes := m.sharedFailures()
 	response.Head.Failures = failures
-	m.appendTopRoutes(&response, request.RouteLimit, currentStep, failuresJSONBytes)
+	long = append(long, m.appendTopRoutes(&response, request.RouteLimit, currentStep, failuresJSONBytes+binary.Size(long))...)
+	response.Body, _ = binary.Append(response.Body, binary.LittleEndian, long) // cannot fail
 	return response
 }
 
-func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int, currentStep uint32, headBytes int) {
+// reservedBytes is the part of the message that is needed for other things than the current body. The caller must append the result.
+func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int, currentStep uint32, reservedBytes int) (long []longCounts) {
 	// A label looks like "a.test\nshop/web\nweb\n80". In JSON, it also needs quotes, a comma, and escapes for up to four newlines.
 	const jsonOverheadPerLabel = len(`"\n\n\n\n",`)
 	busiest, failing := m.rank(limit)
@@ -141,15 +152,17 @@ func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int,
 				continue
 			}
 			label := ranked[i].label
-			headBytes += len(label) + jsonOverheadPerLabel
-			if len(response.Body)+headBytes > group.MaxBodyBytes {
-				return
+			reservedBytes += len(label) + jsonOverheadPerLabel + binary.Size(longCounts{})
+			if len(response.Body)+reservedBytes > group.MaxBodyBytes {
+				return long
 			}
 			response.Head.Labels = append(response.Head.Labels, label)
 			window := ring(m.routes[label][:]).sumWindow(currentStep)
-			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, window) // cannot fail
+			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, window.basicCounts) // cannot fail
+			long = append(long, window.LongDurations)
 		}
 	}
+	return long
 }
 
 // One response holds at most stepsPerResponse steps, so update calls fetch until it has received the newest step.
@@ -176,21 +189,26 @@ func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Messa
 
 func (s *hostStats) applyResponse(response group.Message[statsHeader]) error {
 	stepCount := min(max(0, response.Head.StepCount), stepsPerResponse) // The number comes from another host, so keep it in range.
-	steps := make([]step, stepCount)
-	routes := make([]counts, len(response.Head.Labels))
+	steps := make([]sentStep, stepCount)
+	routes := make([]basicCounts, len(response.Head.Labels))
+	long := make([]longCounts, len(steps)+len(routes))
 	body := bytes.NewReader(response.Body)
-	if err := errors.Join(binary.Read(body, binary.LittleEndian, steps), binary.Read(body, binary.LittleEndian, routes)); err != nil {
+	err := errors.Join(binary.Read(body, binary.LittleEndian, steps), binary.Read(body, binary.LittleEndian, routes))
+	if err == nil && body.Len() > 0 {
+		err = binary.Read(body, binary.LittleEndian, long)
+	}
+	if err != nil {
 		return fmt.Errorf("its answer cannot be read: %w", err)
 	}
 	s.statsHeader = response.Head
 	s.routes = map[string]counts{}
-	for _, received := range steps {
+	for i, received := range steps {
 		slot := ring(s.hour[:]).getOrReset(received.Number)
-		*slot = received.Counts
+		*slot = counts{received.Counts, long[i]}
 		s.newestStep = received.Number
 	}
 	for i, label := range response.Head.Labels {
-		s.routes[label] = routes[i]
+		s.routes[label] = counts{routes[i], long[len(steps)+i]}
 	}
 	return nil
 }

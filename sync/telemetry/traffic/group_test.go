@@ -145,3 +145,27 @@ func TestAFailoverShowsNoOutage(t *testing.T) {
 		})
 	}
 }
+
+func TestPercentilesOfLongRequestsReachOtherHosts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var idle, busy Meter
+		for s := 1; s <= 25; s++ {
+			idle.Add(atSecond(s), nil)
+			busy.Add(atSecond(s), slices.Concat(encodeRecord(s, "a.test", 100, 100), encodeLongRecord(s, "a.test", longCounts{60, 10, 10}),
+				encodeRecord(s, "b.test", 1, 0)))
+		}
+		<-time.After(time.Until(atSecond(25)))
+		g := &Group{Meter: &idle, Host: "idle", Channel: fakeChannel{"busy": &busy}, DownHosts: noneDown}
+		all, _ := g.Traffic(t.Context(), 10, "")
+		// Of 100 requests, 20 took up to 30 s, and the median is in the middle of the next 60.
+		if route := all.Busiest[0]; route.Requests != 2500 || route.P50Ms != 75_000 || route.P99Ms != 600_000 {
+			t.Errorf("the slow route is %+v", route)
+		}
+		if len(all.Busiest) != 2 || all.Busiest[1].P99Ms > 25 {
+			t.Errorf("the routes are %+v", all.Busiest)
+		}
+		if last := *all.Hour.P99Ms[hourSteps-1]; all.Now.P99Ms != 600_000 || last != 600_000 {
+			t.Errorf("the p99 is %v now, and %v in the history", all.Now.P99Ms, last)
+		}
+	})
+}

@@ -20,7 +20,7 @@ var (
 func atSecond(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 
 // encodeRecord encodes one record of the proxy's traffic report: the traffic of one route in one second, with 1000 bytes sent. The
-// successful requests took 10 to 25 ms, and the errors took more than 10 s.
+// successful requests took 10 to 25 ms, and the errors took 10 to 30 s.
 func encodeRecord(second int, host model.HostName, requests, serverErrors uint32) []byte {
 	label := AppendLabel(nil, host, shop)
 	// A record is an array of 32-bit words, followed by the label that identifies the route.
@@ -34,7 +34,16 @@ func encodeRecord(second int, host model.HostName, requests, serverErrors uint32
 	const bucket10To25Ms = 2
 	histogram := words[wordFirstBucket:]
 	histogram[bucket10To25Ms] = requests - serverErrors
-	histogram[Buckets-1] = serverErrors
+	histogram[basicBuckets-1] = serverErrors
+	b, _ := binary.Append(nil, binary.NativeEndian, words)
+	return append(b, label...)
+}
+
+// encodeLongRecord encodes the record that says how many requests of the preceding one took up to 120 s, up to 600 s, and longer.
+func encodeLongRecord(second int, host model.HostName, long longCounts) []byte {
+	label, _ := binary.Append([]byte{longMark}, binary.NativeEndian, long)
+	label = AppendLabel(label, host, shop)
+	words := [recordBytes / bytesPerWord]uint32{wordUnixTime: uint32(atSecond(second).Unix()), wordLabelLength: uint32(len(label))}
 	b, _ := binary.Append(nil, binary.NativeEndian, words)
 	return append(b, label...)
 }
@@ -60,8 +69,8 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 	}
 	failing := all.Failing[0]
 	wantKey := RouteKey{Host: "b.test", Kind: "Ingress", Object: "shop/web", Service: "web", Port: "80"}
-	if failing.RouteKey != wantKey || failing.ErrorShare != 0.5 || failing.P99Ms != 10000 {
-		t.Errorf("the failing route is %+v, want b.test with half errors and a p99 of 10 s", failing)
+	if failing.RouteKey != wantKey || failing.ErrorShare != 0.5 || failing.P99Ms != 29600 {
+		t.Errorf("the failing route is %+v, want b.test with half errors and a p99 of nearly 30 s", failing)
 	}
 	m.recordFetchError(atSecond(35), errors.New("no proxy"))
 	if got := m.Traffic(1).Unavailable; got != "no proxy" {

@@ -20,13 +20,20 @@ const (
 	wordServerErrors
 	wordBytesReceived // a float32
 	wordBytesSent     // a float32
-	wordFirstBucket   // the start of the histogram of request durations, which has Buckets words
+	wordFirstBucket   // the start of the histogram of request durations, which has basicBuckets words
 )
 
 const bytesPerWord = 4
 
+// A record with requests of more than 30 s is followed by an empty one. Its label consists of longMark, a word for each long bucket, and
+// the label of the route.
+const (
+	longMark        = '\x02'
+	longPrefixBytes = 1 + bytesPerWord*longBuckets
+)
+
 // recordBytes is the size of a record without its label.
-const recordBytes = bytesPerWord * (wordFirstBucket + Buckets)
+const recordBytes = bytesPerWord * (wordFirstBucket + basicBuckets)
 
 var errTruncatedReport = errors.New("the proxy's traffic report is truncated")
 
@@ -47,7 +54,15 @@ func decodeReport(report []byte, visit func(second uint32, label []byte, c *coun
 			c.Durations[i] = word(wordFirstBucket + i)
 		}
 		end := recordBytes + int(word(wordLabelLength))
-		visit(word(wordUnixTime), report[recordBytes:end], &c)
+		label := report[recordBytes:end]
+		c.LongDurations = longCounts{}
+		if len(label) >= longPrefixBytes && label[0] == longMark {
+			for i := range c.LongDurations {
+				c.LongDurations[i] = binary.NativeEndian.Uint32(label[1+bytesPerWord*i:])
+			}
+			label = label[longPrefixBytes:]
+		}
+		visit(word(wordUnixTime), label, &c)
 		report = report[end:]
 	}
 	return nil

@@ -10,12 +10,17 @@ import (
 	"headgate/gateway/model"
 )
 
-// Buckets is the number of buckets in the histogram of request durations.
-const Buckets = 12
+const (
+	// basicBuckets is the number of buckets in the histogram of request durations, if all requests above 10 s share the last one.
+	basicBuckets = 12
+	// longBuckets is the number of buckets above 30 s.
+	longBuckets = 3
+	buckets     = basicBuckets + longBuckets
+)
 
 // bucketBoundsMs returns the upper bounds of all buckets but the last, in milliseconds. They must match series_store.lua.
-func bucketBoundsMs() [Buckets - 1]float64 {
-	return [...]float64{5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000}
+func bucketBoundsMs() [buckets - 1]float64 {
+	return [...]float64{5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000, 120_000, 600_000}
 }
 
 // Bucket returns the index of the bucket of a duration in seconds.
@@ -25,7 +30,7 @@ func Bucket(seconds float64) int {
 			return i
 		}
 	}
-	return Buckets - 1
+	return buckets - 1
 }
 
 // Figures summarizes the requests that completed within a period.
@@ -35,7 +40,7 @@ type Figures struct {
 	// ErrorShare is the fraction (0 to 1) of requests with a status of 500 or above. ClientErrorShare is the fraction with a 4xx status.
 	ErrorShare       float64 `json:"errorShare"`
 	ClientErrorShare float64 `json:"clientErrorShare"`
-	// P50Ms and P99Ms are duration percentiles, interpolated within histogram buckets from 5 ms to 10 s. They are 0 without requests.
+	// P50Ms and P99Ms are duration percentiles, interpolated within histogram buckets from 5 ms to 600 s. They are 0 without requests.
 	P50Ms                  float64 `json:"p50Ms"`
 	P99Ms                  float64 `json:"p99Ms"`
 	ReceivedBytesPerSecond float64 `json:"receivedBytesPerSecond"`
@@ -94,12 +99,22 @@ func AppendLabel(b []byte, host model.HostName, s model.Source) []byte {
 // counts holds request counters, the duration histogram, and the bytes received and sent. ClientErrors counts 4xx responses, and Errors 5xx
 // responses. One value covers at most 40 seconds, so 32 bits are enough.
 type counts struct {
-	Requests     uint32          `json:"Requests"`
-	ClientErrors uint32          `json:"ClientErrors"`
-	Errors       uint32          `json:"Errors"`
-	Durations    [Buckets]uint32 `json:"Durations"`
-	Received     float32         `json:"Received"`
-	Sent         float32         `json:"Sent"`
+	basicCounts
+	// LongDurations counts the requests above 30 s again, which are also in the last bucket of Durations. The rest of that bucket counts
+	// as 10 to 30 s, and so do all long requests of a host with release 1.1.
+	LongDurations longCounts `json:"LongDurations,omitzero"`
+}
+
+type longCounts [longBuckets]uint32
+
+// basicCounts cannot change, because hosts of release 1.1 exchange it in binary form.
+type basicCounts struct {
+	Requests     uint32               `json:"Requests"`
+	ClientErrors uint32               `json:"ClientErrors"`
+	Errors       uint32               `json:"Errors"`
+	Durations    [basicBuckets]uint32 `json:"Durations"`
+	Received     float32              `json:"Received"`
+	Sent         float32              `json:"Sent"`
 }
 
 func (c *counts) add(other *counts) {
@@ -111,6 +126,18 @@ func (c *counts) add(other *counts) {
 	for i, n := range &other.Durations {
 		c.Durations[i] += n
 	}
+	for i, n := range &other.LongDurations {
+		c.LongDurations[i] += n
+	}
+}
+
+func (c *counts) histogram() (all [buckets]uint32) {
+	copy(all[:], c.Durations[:])
+	for i, n := range &c.LongDurations {
+		all[basicBuckets+i] = min(n, all[basicBuckets-1])
+		all[basicBuckets-1] -= all[basicBuckets+i]
+	}
+	return all
 }
 
 func (c *counts) figures(seconds float64) Figures {
@@ -137,8 +164,9 @@ func (c *counts) quantile(q float64) float64 {
 		return 0
 	}
 	var lowerBound float64
+	histogram := c.histogram()
 	for i, upperBound := range bucketBoundsMs() {
-		n := float64(c.Durations[i])
+		n := float64(histogram[i])
 		if rank <= n {
 			interpolated := lowerBound + (upperBound-lowerBound)*rank/n // assumes that the durations are spread evenly over the bucket
 			return round(interpolated, 10)

@@ -66,6 +66,7 @@ function runtime:describe()
     return {
         upstream = self.id, peers = #self.ready + #self.draining, down = down, ejected = ejected,
         inFlight = in_flight, panic = self.panic, queued = self.admission:waiting(),
+        hasQueue = self.admission.queue_size > 0 or nil,
     }
 end
 
