@@ -81,6 +81,9 @@ function _M.new(pdk)
             session_peer_name = conf.session and sessions.read(conf.session), -- identifies the endpoint of the client's sticky session
             request = r,
         }
+        if conf.requestMs then
+            r.deadline = r.delivery.began + seconds(conf.requestMs) -- it also ends the wait in a Service's queue
+        end
     end
 
     function hooks.send(conf, r)
@@ -88,6 +91,9 @@ function _M.new(pdk)
             return explain(conf, r)
         end
         local policy = r.delivery
+        if conf.session and conf.session.header then
+            policy.session_token, policy.pod_session_id = sessions.unwrap(conf.session)
+        end
         -- The time that the other filters took counts towards the request timeout. `total` is the time that remains for all tries.
         policy.total = conf.requestMs and (seconds(conf.requestMs) - (pdk.now() - policy.began))
         if policy.total and policy.total <= 0 then
@@ -117,7 +123,9 @@ function _M.new(pdk)
         end
         -- The balancer sets new_peer to the chosen endpoint if a sticky session must start.
         if policy.new_peer then
-            sessions.begin(conf.session, policy.new_peer, r:scheme())
+            sessions.begin(conf.session, policy.new_peer, r:scheme(), policy.pod_session_id)
+        elseif policy.session_peer_name and policy.session_token then
+            sessions.wrap(conf.session, policy.session_token)
         end
         -- The timeouts must not end an upgraded connection, such as a WebSocket.
         local has_timeout = policy.total or policy.try

@@ -1,16 +1,20 @@
 --- Session persistence of Gateway API routes (model.Session). The client gets a token in a cookie or a header, which binds it to one
 -- peer (endpoint). The token has the form "<peer name>.<start time>.<signature>". The peer's name is a keyed hash of its address.
 -- That hides the address from the client, and lets every edge host find the peer without storing any sessions.
+--
+-- A pod may name its sessions in the same header, as MCP servers do. The client then gets "<token>~<the pod's ID>", and the pod gets only
+-- its own ID back.
 local directory = require "headgate.upstream.affinity.directory"
 local header_variable = require("headgate.http.text").header_variable
 local without_copy = require("headgate.ffi.span").of
 local can_resume_session = require "headgate.upstream.affinity.resumable"
 
-local gsub, match = string.gsub, string.match
+local find, gsub, match = string.find, string.gsub, string.match
 
 local _M = {}
 
 local MAX_TOKEN_BYTES = 64
+local SEPARATOR = "~" -- a token never contains it
 local URL_SAFE = { ["+"] = "-", ["/"] = "_" }
 
 --- @tparam table deps
@@ -41,6 +45,15 @@ function _M.new(deps)
         return settings.directory
     end
 
+    --- @treturn string|nil the peer's name; nil unless the text is a token with a valid signature
+    -- @treturn string|nil the start of the session, in Unix milliseconds
+    local function verify(settings, text)
+        local payload, peer_name, start_ms, signature = match(text, "^(([%w_-]+)%.(%d+))%.(.+)$")
+        if payload and signature == hash(settings, payload) then
+            return peer_name, start_ms
+        end
+    end
+
     --- @treturn string|nil the peer's name, which is the hash of its address; nil if the token is missing, forged or expired
     function self.read(settings)
         if not settings.variable then
@@ -48,8 +61,9 @@ function _M.new(deps)
         end
         local value = deps.get(settings.variable, without_copy) or ""
         local token = value:sub(1, MAX_TOKEN_BYTES)
-        local payload, peer_name, start_ms, signature = match(token, "^(([%w_-]+)%.(%d+))%.(.+)$")
-        if not payload or signature ~= hash(settings, payload) then
+        local separator_at = settings.header and find(token, SEPARATOR, 1, true)
+        local peer_name, start_ms = verify(settings, separator_at and token:sub(1, separator_at - 1) or token)
+        if not peer_name then
             return nil
         end
         local lifetime_ms = settings.lifetimeMs
@@ -63,12 +77,48 @@ function _M.new(deps)
         return directory_of(settings):find(runtime, peer_name)
     end
 
+    --- Give the pod its own ID back, also if the token has expired. Call this after read(), and only for a session in a header.
+    -- @treturn string|nil the header's value without the pod's ID. It is a valid token if read() has returned a peer.
+    -- @treturn string|nil the pod's ID
+    function self.unwrap(settings)
+        local value = deps.get(settings.variable)
+        local separator_at = value and find(value, SEPARATOR, 1, true)
+        if not separator_at then
+            return value
+        end
+        local token, pod_id = value:sub(1, separator_at - 1), value:sub(separator_at + 1)
+        if not verify(settings, token) then
+            return nil
+        end
+        ngx.req.set_header(settings.name, pod_id)
+        return token, pod_id
+    end
+
+    --- Some pods echo the request's header, and a token is not an ID of theirs.
+    local function pod_id_in_response(settings)
+        local value = ngx.header[settings.name]
+        if type(value) == "table" then -- the header is repeated
+            value = value[1]
+        end
+        return value and value ~= "" and not verify(settings, value) and value or nil
+    end
+
+    --- Call this in the header filter of a request that continues a session in a header.
+    function self.wrap(settings, token)
+        local pod_id = pod_id_in_response(settings)
+        if pod_id then
+            ngx.header[settings.name] = token .. SEPARATOR .. pod_id
+        end
+    end
+
     --- Call this in the header filter.
-    function self.begin(settings, peer, scheme)
+    -- @tparam string|nil earlier_pod_id the result of unwrap(). A session that moves keeps that ID, unless the new pod names another.
+    function self.begin(settings, peer, scheme, earlier_pod_id)
         local payload = string.format("%s.%d", directory_of(settings):name(peer), ngx.now() * 1000)
         local token = payload .. "." .. hash(settings, payload)
         if settings.header then
-            ngx.header[settings.name] = token
+            local pod_id = pod_id_in_response(settings) or earlier_pod_id
+            ngx.header[settings.name] = pod_id and token .. SEPARATOR .. pod_id or token
             return
         end
         local cookies = ngx.header["Set-Cookie"]
