@@ -7,7 +7,7 @@ const (
 	maxServiceRequests = 10_000_000
 	maxQueueLength     = 100_000
 	minQueueTimeout    = 10 * time.Millisecond
-	maxQueueTimeout    = time.Minute
+	maxQueueTimeout    = 10 * time.Minute
 	maxSlowStart       = time.Hour
 )
 
@@ -55,6 +55,22 @@ func limitFamily() []Annotation {
 		NoEffectReason: func(v *Values) string {
 			if v.Balancing.Limits.PeerRequests == 0 || v.Balancing.Limits.Queue == 0 {
 				return "there is no queue; write headgate.io/max-requests-per-peer and headgate.io/queue, or remove this one"
+			}
+			return ""
+		},
+	}, {
+		Name: "cancel-abandoned",
+		Doc: "On a Service with a concurrency limit, closes the connection to the pod as soon as the client leaves, and frees the request's " +
+			"place. Set it only if the pods then stop their work, or they get more requests than the limit.",
+		Values:  BooleanValues,
+		Default: "false",
+		Example: "true",
+		Risk:    Low,
+		Scope:   Service,
+		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Limits.CancelAbandoned = on }),
+		NoEffectReason: func(v *Values) string {
+			if v.Balancing.Limits.PeerRequests == 0 && v.Balancing.Limits.Requests == 0 {
+				return "without headgate.io/max-requests-per-peer or headgate.io/max-requests, abandoned requests are always cancelled; remove it"
 			}
 			return ""
 		},

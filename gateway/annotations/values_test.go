@@ -172,7 +172,7 @@ func TestValidAndInvalidValues(t *testing.T) {
 		"headgate.io/max-requests":          {[]string{"1", "10000000"}, map[string]string{"0": "1"}},
 		"headgate.io/max-requests-per-peer": {[]string{"1", "1000000"}, map[string]string{"0": "1"}},
 		"headgate.io/queue":                 {[]string{"0", "100000"}, map[string]string{"-1": "0"}},
-		"headgate.io/queue-timeout":         {[]string{"10ms", "60"}, map[string]string{"61": "1m"}},
+		"headgate.io/queue-timeout":         {[]string{"10ms", "600", "10m"}, map[string]string{"601": "10m"}},
 		"headgate.io/slow-start":            {[]string{"0", "1h"}, map[string]string{"2h": "1h"}},
 	} {
 		a, ok := known[name]

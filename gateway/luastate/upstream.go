@@ -86,10 +86,14 @@ type limits struct {
 	Queue        uint32       `json:"queue,omitzero" setting:"headgate.io/queue" default:"0"`
 	QueueTimeout milliseconds `json:"queueMs,omitzero" setting:"headgate.io/queue-timeout" default:"1s"`
 	Requests     uint32       `json:"requests,omitzero" setting:"headgate.io/max-requests"`
+	Cancel       bool         `json:"cancel,omitzero" setting:"headgate.io/cancel-abandoned" default:"false"`
 }
 
 func newLimits(l model.Limits) limits {
-	return limits{PeerRequests: l.PeerRequests, Queue: l.Queue, QueueTimeout: inMilliseconds(l.QueueTimeout), Requests: l.Requests}
+	return limits{
+		PeerRequests: l.PeerRequests, Queue: l.Queue, QueueTimeout: inMilliseconds(l.QueueTimeout), Requests: l.Requests,
+		Cancel: l.CancelAbandoned,
+	}
 }
 
 type ejection struct {

@@ -166,6 +166,8 @@ type Limits struct {
 	QueueTimeout time.Duration `json:"QueueTimeout"`
 	// Requests bounds the requests in flight to the whole upstream (circuit breaker): those above get 503.
 	Requests uint32 `json:"Requests"`
+	// CancelAbandoned ends a request when its client leaves. Otherwise it counts against the limits until the peer responds.
+	CancelAbandoned bool `json:"CancelAbandoned,omitzero"`
 }
 
 // Ejection configures passive health checks: a peer that fails repeatedly gets no requests for a while.

@@ -32,7 +32,7 @@ local function track_request(self, store, client_key, change)
     -- Look up the shared counter in which the workers publish their totals. A new lookup may return a different counter, and this worker's
     -- total would then be left behind in the old one. So look it up only while that total is 0.
     if self.count == 0 and self.now() >= self.renew_at then
-        self.totals_counter = self.counters:find(self.name)
+        self.totals_counter = self.counters:find_for_limit(self.name)
         self.renew_at = self.now() + RENEW_SECONDS
     end
     local request_key = self.request_key()

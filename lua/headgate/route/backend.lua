@@ -78,7 +78,7 @@ function _M.new(context, deps)
 
     --- If X-Accel-Redirect has restarted the request, first release the slot of its previous backend request.
     -- @return the value for the Retry-After header of a rejected request
-    local function wait_for_admission(upstream)
+    local function wait_for_admission(upstream, r)
         if peers.any_counted then -- false as long as no upstream counts its requests in progress
             peers:finished(handover.upstream() or "", NO_STATUS, get)
             var.headgate_peer = ""
@@ -87,7 +87,7 @@ function _M.new(context, deps)
         if not has_concurrency_limit then
             return true
         end
-        local ok, retry_after = upstream.runtime.admission:enter()
+        local ok, retry_after = upstream.runtime.admission:enter(r and r.deadline)
         if ok then
             var.headgate_peer = ADMITTED
         end
@@ -199,7 +199,7 @@ function _M.new(context, deps)
             end
         end
         if peers and not (r and r.cache_only) then
-            local ok, retry_after = wait_for_admission(upstream)
+            local ok, retry_after = wait_for_admission(upstream, r)
             local rejected = not ok and reject_unavailable(r, "backend-busy", retry_after)
             if rejected then
                 return

@@ -97,7 +97,7 @@ function _M.new(deps)
     }, mt)
 end
 
--- A counter is nil if the shared memory had no free slot for it.
+-- A counter is nil if this worker has no slot in the shared counters.
 local function add_to_counter(self, counter, kib)
     if counter then
         self.worker_kib[counter] = (self.worker_kib[counter] or 0) + kib
@@ -114,7 +114,7 @@ end
 -- @treturn number the current value of that counter, in KiB
 local function largest_user(self)
     local counter_name = self.meta:get(LARGEST_USER)
-    return counter_name, sum(self, counter_name and self.counters:find(counter_name))
+    return counter_name, sum(self, counter_name and self.counters:find_for_limit(counter_name))
 end
 
 local function update_largest_user(self, counter_name, counter)
@@ -214,9 +214,9 @@ local function reserve_space(self, host, length, share, route)
         -- The reservation would never be released, so only check that this one body fits.
         return kib <= self.space_kib * share
     end
-    local total_counter = self.counters:find(TOTAL_COUNTER)
-    local host_counter = self.counters:find(TOTAL_COUNTER .. "/" .. host)
-    local namespace_counter = route and self.counters:find(NAMESPACE_PREFIX .. namespace_of(route))
+    local total_counter = self.counters:find_for_limit(TOTAL_COUNTER)
+    local host_counter = self.counters:find_for_limit(TOTAL_COUNTER .. "/" .. host)
+    local namespace_counter = route and self.counters:find_for_limit(NAMESPACE_PREFIX .. namespace_of(route))
     -- Add first and check afterwards, so that two workers cannot both take the last free space.
     add_to_counter(self, total_counter, kib)
     add_to_counter(self, namespace_counter, kib)
@@ -303,9 +303,9 @@ end
 function _M:reserve_response(namespace, max_bytes, length)
     local request_key = self.request_key()
     local namespace_counter_name = RESPONSES_COUNTER .. "/" .. namespace
-    local total_counter = self.counters:find(TOTAL_COUNTER)
-    local responses_counter = self.counters:find(RESPONSES_COUNTER)
-    local namespace_counter = self.counters:find(namespace_counter_name)
+    local total_counter = self.counters:find_for_limit(TOTAL_COUNTER)
+    local responses_counter = self.counters:find_for_limit(RESPONSES_COUNTER)
+    local namespace_counter = self.counters:find_for_limit(namespace_counter_name)
     local has_counters = total_counter and responses_counter and namespace_counter
     if not self.can_release or not has_counters or self.response_reservations[request_key] then
         return 0
@@ -348,7 +348,7 @@ function _M:usage()
         users[label .. name] = largest_kib * KIB
     end
     -- Without a largest user, nothing has ever been reserved.
-    local used = largest_counter_name and sum(self, self.counters:find(TOTAL_COUNTER)) or 0
+    local used = largest_counter_name and sum(self, self.counters:find_for_limit(TOTAL_COUNTER)) or 0
     return { used = used * KIB, limit = self.space_kib * KIB, users = users }
 end
 

@@ -82,7 +82,7 @@ function _M.new(context)
         if location_suffix then
             profile = (profile or DEFAULT_PROFILE) .. location_suffix
         end
-        local location = has_limits and limited.location(route, profile, body_length())
+        local location = has_limits and upstream.runtime.waits_for_abandoned and limited.location(route, profile, body_length())
         if not location and profile then
             location = "@" .. profile
         end

@@ -9,6 +9,10 @@ local ADDRESS = ffi.typeof("uintptr_t")
 
 local _M = {}
 
+--- The entry in long_streams of a response that the proxy has cut off because its client had left. A table of its own would cost every
+-- request a further lookup in forget().
+_M.ABANDONED = "abandoned"
+
 --- @tparam table deps
 --   get_request
 --   set_log_variable  optional; function(name, value) sets an nginx variable, so that the access log names the same route as the metrics
@@ -50,6 +54,7 @@ function _M.new(deps)
         allow_long_stream = function(kind) long_streams[request_key()] = kind end,
         -- Only the requests of Gateway API routes have an entry in long_streams. The result is valid until the response begins.
         is_gateway_route = function() return long_streams[request_key()] ~= nil end,
+        was_abandoned = function() return long_streams[request_key()] == _M.ABANDONED end,
         -- upstream/open_requests.lua reads these two tables directly.
         upstreams = upstreams,
         long_streams = long_streams,

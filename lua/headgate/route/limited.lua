@@ -2,7 +2,7 @@
 -- to protect a pod, for two reasons:
 --
 --   1. Most applications finish a request even if the client has left. So the request is served in a "_limited" location, which keeps
---      waiting for the response. The request then keeps counting against the limit.
+--      waiting for the response. The request then keeps counting against the limit. A Service opts out with cancel-abandoned.
 --   2. Some servers, such as Apache prefork, also spend a thread on each idle connection. So the workers divide the limit among them. With
 --      a limit of 100 and 32 workers, each keeps 3 connections alive, and sends further requests through a pool without keepalive.
 --
@@ -26,37 +26,37 @@ function _M.new(config, upstreams)
     end
     local self = {}
 
-    local function has_concurrency_limit(id, config_version)
+    local function waits_for_abandoned(id, config_version)
         local upstream = id and upstreams:get(id, config_version)
-        return upstream and upstream.runtime.has_concurrency_limit
+        return upstream and upstream.runtime.waits_for_abandoned
     end
 
-    local function has_limited_backend(route, config_version)
+    local function has_waiting_backend(route, config_version)
         for _, id in ipairs(route.backends or NONE) do
-            if has_concurrency_limit(id, config_version) then
+            if waits_for_abandoned(id, config_version) then
                 return true
             end
         end
         local canaries = route.steps.canary and route.steps.canary.list or NONE
         for _, canary in ipairs(canaries) do
-            if has_concurrency_limit(canary.upstream, config_version) then
+            if waits_for_abandoned(canary.upstream, config_version) then
                 return true
             end
         end
-        return has_concurrency_limit(route.backend, config_version)
+        return waits_for_abandoned(route.backend, config_version)
     end
 
     --- The backend is not known yet, because the filters pick it after entering the location. So use the "_limited" copy if any backend of
-    -- the route has a limit.
+    -- the route needs it.
     -- @treturn string|nil nil if the normal location should be used
     function self.location_for_filters(route, profile, config_version)
-        if not speaks_http2(route) and has_limited_backend(route, config_version) then
+        if not speaks_http2(route) and has_waiting_backend(route, config_version) then
             return "@" .. profile .. "_limited"
         end
         return nil
     end
 
-    --- The request's backend must have been picked, and have a concurrency limit.
+    --- The request's backend must have been picked, and wait for abandoned requests.
     -- @tparam string|nil profile the name of the route's normal location; nil for "location /"
     -- @treturn string|nil nil if the normal location should be used
     function self.location(route, profile, length)

@@ -8,6 +8,9 @@
 -- In the code, `counter` is a counter's number. find() returns the number for a string key, such as the name of an endpoint. If no worker
 -- calls find() for that key for ten minutes, the counter may get another key.
 --
+-- The number of counters is fixed, and a limit must hold even when they are used up. So find_for_limit() may return the key itself, which
+-- stands for a counter of overflow_counters.lua. Such a counter has no record.
+--
 -- The memory is like a matrix of parts, with a row for each counter and a column for each worker. A column is called a "slot", and each
 -- worker claims one when it starts. The slots are grouped into nine "banks" of 256.
 --
@@ -17,7 +20,9 @@
 --   extension mapping  for each counter, a free-form record | banks 1 to 8
 local ffi = require "ffi"
 
-local C, cast, tonumber = ffi.C, ffi.cast, tonumber
+local overflow_counters = require "headgate.shared.overflow_counters"
+
+local C, cast, tonumber, type = ffi.C, ffi.cast, tonumber, type
 
 local _M = {}
 local mt = { __index = _M }
@@ -43,6 +48,8 @@ local BASE_ADDRESS_KEY, EXTENSION_ADDRESS_KEY = "page/2/256/32768", "extension/1
 -- The dict key for the number of counters that have been allocated, and the prefix of the entries that map a key to its counter.
 -- The previous release reads these too, so the strings must not change.
 local ALLOCATED_COUNT_KEY, COUNTER_KEY_PREFIX = "cells", "cell/"
+-- This dict key exists while any limit uses an overflow counter.
+local OVERFLOWING_KEY = "overflowing"
 -- The header of the base mapping is an array of 32-bit fields, self.head, and these are their indexes. EJECTION_EVENTS, CONFIG_VERSION and
 -- LOAD_NUMBER have nothing to do with counters. Other modules keep these values in the header, so that they can read them without a lock.
 local EJECTION_EVENTS = 0 -- the number of events about failing endpoints
@@ -108,6 +115,7 @@ function _M.open(deps)
         head = head, banks = banks, records = extension,
         last_lookup = head + HEAD_FIELDS, -- for each counter, when any worker last called find() for its key
         slot = nil,
+        overflow = overflow_counters.new(deps.dict, deps.lossless_dict),
         unpublished = {}, -- this worker's parts, by counter, while it has no slot
     }, mt)
 end
@@ -126,6 +134,9 @@ local function clear_slot(self, slot)
             parts[counter * SLOTS_PER_BANK] = 0
             self.head[CLEARED_PARTS] = self.head[CLEARED_PARTS] + 1
         end
+    end
+    if self.overflow:clear_slot(slot) > 0 then
+        self.head[CLEARED_PARTS] = self.head[CLEARED_PARTS] + 1
     end
 end
 
@@ -224,7 +235,9 @@ function _M:reap(pid, alive)
 end
 
 function _M:set(counter, count)
-    if self.slot then
+    if type(counter) == "string" then
+        self.overflow:set(counter, self.slot, count)
+    elseif self.slot then
         self.own_parts[counter * SLOTS_PER_BANK] = count
     else
         self.unpublished[counter] = count
@@ -232,6 +245,9 @@ function _M:set(counter, count)
 end
 
 function _M:part(counter, slot)
+    if type(counter) == "string" then
+        return self.overflow:part(counter, slot)
+    end
     return parts_of(self, slot)[counter * SLOTS_PER_BANK]
 end
 
@@ -245,6 +261,9 @@ local function sum_of_bank(bank, counter, slots)
 end
 
 function _M:sum(counter)
+    if type(counter) == "string" then
+        return self.overflow:sum(counter, self.slot, self:slots())
+    end
     local sum = sum_of_bank(self.banks[0], counter, self.head[USED_BASE_SLOTS])
     local extension_slots = self.head[USED_EXTENSION_SLOTS] -- the used slots of banks 1 to 8 that have not been added yet
     for bank = 1, math.ceil(extension_slots / SLOTS_PER_BANK) do
@@ -322,6 +341,20 @@ function _M:find(key)
     -- Another worker was faster, or the dict is full. Mark the unused counter as expired, so that it can be reused.
     self.last_lookup[counter] = 0
     return self.dict:get(dict_key)
+end
+
+--- Like find(), but it also succeeds when no counter is free.
+-- @treturn number|string|nil nil only if this worker has no slot
+function _M:find_for_limit(key)
+    -- Once limits overflow, none takes a counter that becomes free. Other workers may be using the overflow counter of the same key, and
+    -- would not see its counts.
+    local must_overflow = self.lossless_dict:get(OVERFLOWING_KEY) and not self:exists(key)
+    local counter = not must_overflow and self:find(key) or nil
+    if counter or not self.slot then
+        return counter
+    end
+    self.lossless_dict:safe_set(OVERFLOWING_KEY, true, KEY_TTL_SECONDS)
+    return key
 end
 
 --- Return a number that changes when the non-zero counts of a dead worker are cleared.

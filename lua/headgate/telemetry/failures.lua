@@ -115,6 +115,7 @@ end
 --   lacks_source_port  function(address) says whether no source port is left for an endpoint
 --   is_body_unsent     function(bytes_sent) says whether a try has left a part of the request's body unsent
 --   has_lost_login     function() says whether the last step of an NTLM login has missed the connection of its first step
+--   was_abandoned      function() says whether the proxy has cut the response off because the client had left
 --   body_limit         function() returns the route's limit for a body of unknown length, in bytes, or nil
 --   is_inspected       function() says whether ModSecurity sees the request
 --   report             function(status, reason) adds the request to the report of failures; false or nil to report nothing
@@ -168,7 +169,7 @@ function _M.new(deps)
             return "client-timeout"
         elseif streamed_body_is_too_large() then
             return "body-too-large"
-        elseif get("request_completion") ~= "OK" and outcome.client_has_left() then
+        elseif deps.was_abandoned() or (get("request_completion") ~= "OK" and outcome.client_has_left()) then
             return "client-closed"
         end
         return "response-aborted"

@@ -17,17 +17,18 @@ local DEFAULT_QUEUE_MS = 1000
 local FAST_POLL_SECONDS, SLOW_POLL_SECONDS = 0.001, 0.01
 -- The other waiting requests only check whether their client is still connected.
 local CLIENT_POLL_SECONDS = 0.5
-local MIN_RETRY_AFTER_SECONDS = 1
+-- A queue timeout may be minutes long, but many clients ignore a Retry-After above one minute.
+local MIN_RETRY_AFTER_SECONDS, MAX_RETRY_AFTER_SECONDS = 1, 60
 
 --- @tparam table|nil runtime tracks the health and load of the upstream's peers (runtime.lua). It is nil only for the one placeholder
 -- instance that all upstreams without limits share.
 function _M.new(runtime, deps)
     return setmetatable({
         runtime = runtime, counters = deps.counters, now = deps.now, client_closed = deps.client_closed,
-        defer = deps.defer,
+        defer = deps.defer, refresh = deps.refresh,
         queue = queue.new(runtime and runtime.id or "", deps),
         running = 0, -- how many admitted requests of this worker have not ended yet
-        bounded = false,
+        bounded = false, queue_size = 0,
     }, mt)
 end
 
@@ -87,6 +88,13 @@ end
 --- Admit this worker's oldest waiting request if there is capacity for it and for all requests ahead of it.
 -- @treturn number seconds after which to check again
 local function try_admit_first_waiter(self)
+    local runtime = self.runtime
+    -- A worker applies a push when a request needs the upstream, and no new request may come while these wait.
+    self.refresh(runtime.id)
+    -- Without any peer, the whole queue would fail at once. The only pod may be unready for a moment, or about to be replaced.
+    if #runtime.ready + #runtime.draining == 0 then
+        return false, SLOW_POLL_SECONDS
+    end
     local total_capacity = capacity(self)
     -- requests_ahead estimates how many requests wait in other workers and are older than our oldest one. oldest_ticket belongs to the
     -- oldest of those requests.
@@ -124,14 +132,16 @@ local function wait_for_turn(self, waiter)
     return "client closed"
 end
 
-local function wait_in_queue(self)
-    local waiter = self.queue:join(self.queue_size, self.now() + self.queue_timeout)
+local function wait_in_queue(self, request_deadline)
+    local waiter = self.queue:join(self.queue_size, min(self.now() + self.queue_timeout, request_deadline or huge))
     local outcome = "full"
     if waiter then
         -- nginx may abort the request during the wait, so defer() also runs the removal when the request ends.
         local leave_queue = self.defer(function() self.queue:remove(waiter) end)
         outcome = wait_for_turn(self, waiter)
         leave_queue()
+        -- A push may have removed the limits meanwhile, and the log phase must still release this request.
+        self.runtime:update_log_phase_needs()
     end
     if outcome == "full" or outcome == "timeout" then
         self.runtime:count_event("overflowed")
@@ -140,10 +150,11 @@ local function wait_in_queue(self)
 end
 
 --- This may yield.
+-- @tparam number|nil request_deadline when the route's request timeout ends, in monotonic seconds; waiting for longer is useless
 -- @treturn[1] boolean true: leave() must follow when the request has ended
 -- @treturn[2] boolean false: the request gets 503
 -- @treturn[2] number after how many seconds the client may try again
-function _M:enter()
+function _M:enter(request_deadline)
     local at_upstream_limit = self.upstream_limit and total_in_flight(self) >= self.upstream_limit
     if not at_upstream_limit then
         -- A new request must not overtake the waiting requests, so it is admitted only if there is capacity for all of them too.
@@ -161,10 +172,10 @@ function _M:enter()
         self.runtime:count_event("broken")
         return false, MIN_RETRY_AFTER_SECONDS
     end
-    if wait_in_queue(self) then
+    if wait_in_queue(self, request_deadline) then
         return true
     end
-    return false, max(MIN_RETRY_AFTER_SECONDS, ceil(self.queue_timeout))
+    return false, min(MAX_RETRY_AFTER_SECONDS, max(MIN_RETRY_AFTER_SECONDS, ceil(self.queue_timeout)))
 end
 
 function _M:leave()

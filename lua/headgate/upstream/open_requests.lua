@@ -5,6 +5,7 @@
 -- * If the response of an HTTPRoute is a stream, such as server-sent events, extend its read timeout.
 -- * If the client has left and the peer has begun to respond, abort the response. nginx normally does that by itself. But for an upstream
 --   with a concurrency limit, nginx is told to ignore a client that leaves, because the peer is still busy with that request.
+local ABANDONED = require("headgate.route.handover").ABANDONED
 local download = require "headgate.ffi.download"
 local peers_by_address = require("headgate.upstream.runtime").peers_by_address
 local proxied = require "headgate.ffi.proxied_requests"
@@ -39,6 +40,7 @@ function _M.new(deps)
     --   1. The router sets it to the string "events" or "unsized", which is the stream_rule for is_stream().
     --   2. Once the response has arrived, extend_stream() deletes the entry if the response is no stream.
     --   3. For a stream, extend_stream() stores a number instead: the read deadline that it has last set.
+    -- Any request gets the entry ABANDONED when its response is aborted here. To the log phase, that reset looks like a crash of the peer.
     local streams = deps.handover.long_streams
     local any_stalled = false -- in the latest scan
     local self = {}
@@ -76,8 +78,8 @@ function _M.new(deps)
             if proxied.has_response(request) then
                 if deps.limited and proxied.is_abandoned(request) then
                     download.of(request):abort()
-                end
-                if streams[request_key] then
+                    streams[request_key] = ABANDONED
+                elseif streams[request_key] then
                     extend_stream(request, request_key)
                 end
             else

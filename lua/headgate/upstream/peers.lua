@@ -5,6 +5,7 @@
 
 -- The worker that creates a budget publishes an event with this name in place of the peer's address, as in "shop/web/80|retries".
 local RETRY_BUDGET_EVENT = require("headgate.upstream.budget").NAME
+local TICKET_PREFIX = require("headgate.upstream.queue").TICKET_PREFIX
 local ejections = require "headgate.upstream.ejections"
 local runtime_module = require "headgate.upstream.runtime"
 require "headgate.upstream.runtime.describe" -- adds the method describe() to all runtimes
@@ -32,6 +33,7 @@ local LISTED_PER_YIELD = 500
 local SWEPT_PER_YIELD = 1000
 
 local ALL_KEYS = 0
+local TICKET_PATTERN = "^" .. TICKET_PREFIX
 
 local function noop() end
 local function single_worker() return 1 end
@@ -54,6 +56,7 @@ local function run_only_when_called(cleanup) return cleanup end
 --   is_body_unsent function(bytes_sent) reports whether a try has left a part of the request's body unsent; see cut_uploads.lua
 --   on_cut_upload  function(runtime, peer), called in place of counting a failure if the peer has closed the connection at that point
 --   defer          function(cleanup) makes sure that cleanup runs by the end of the current request (shared/cleanups.lua)
+--   refresh        function(id) applies the latest push to the runtime of an upstream
 function _M.new(deps)
     local self = {
         dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random, log = deps.log,
@@ -68,6 +71,7 @@ function _M.new(deps)
         get = deps.get or noop,
         client_closed = deps.client_closed or noop,
         defer = deps.defer or run_only_when_called,
+        refresh = deps.refresh or noop,
         lacks_ports = deps.lacks_ports or noop,
         on_abandoned = deps.on_abandoned or noop,
         ejections = ejections.new({
@@ -255,6 +259,9 @@ function _M:list_used_upstreams(yield)
             yield()
         end
         local _, used_prefix_end = find(dict_key, "^used/")
+        if not used_prefix_end then -- An upstream with a queue stays listed, because its requests may wait and run for many minutes.
+            _, used_prefix_end = find(dict_key, TICKET_PATTERN)
+        end
         if used_prefix_end then
             is_used[dict_key:sub(used_prefix_end + 1)] = true
         end

@@ -17,10 +17,13 @@ local NO_TICKET = 0
 -- A request that does not use its turn for this long is skipped: its worker is probably stuck.
 local STALL_SECONDS = 0.5
 
+--- The prefix of the dict key from which an upstream's tickets are drawn. The key exists once a request has waited.
+_M.TICKET_PREFIX = "ticket/"
+
 function _M.new(id, deps)
     return setmetatable({
         deps = deps,
-        ticket_key = "ticket/" .. id,
+        ticket_key = _M.TICKET_PREFIX .. id,
         -- The two numbers that this worker publishes: how many of its requests wait, and the oldest ticket among them. Each number is
         -- wrapped in a table, so that runtime/members.lua can add the field `counter`: the shared counter that publish() writes to.
         length = { value = 0 },

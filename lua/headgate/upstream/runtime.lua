@@ -58,6 +58,7 @@ runtime.panic = false -- whether ejections are ignored, because too many peers a
 runtime.admission = UNLIMITED_ADMISSION
 runtime.has_peer_limit = false
 runtime.has_concurrency_limit = false
+runtime.waits_for_abandoned = false -- whether a request keeps its connection to the peer, and its slot, after its client has left
 runtime.available_count = 0 -- how many peers accept new requests; only maintained for admission control
 runtime.unavailable_peers = EMPTY_LIST -- the peers that accept no new requests; only maintained for admission control
 runtime.counts_per_peer = false -- whether requests in flight are counted per peer

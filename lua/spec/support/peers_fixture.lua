@@ -126,7 +126,7 @@ function _M.worker(proxy, options)
     local worker = peers.new({
         dict = proxy.dict, counters = counters, now = proxy.clock.now,
         random = function() return 0 end, semaphore = semaphores(proxy),
-        get = options.get, lacks_ports = options.lacks_ports, client_closed = options.client_closed,
+        get = options.get, lacks_ports = options.lacks_ports, client_closed = options.client_closed, refresh = options.refresh,
         log = function(...) proxy.logged[#proxy.logged + 1] = table.concat({ ... }) end,
     })
     worker.pid = pid

@@ -165,6 +165,111 @@ describe("peers", function()
             assert.equal(0, runtime.admission:waiting())
         end)
 
+        local LONG_QUEUE = { peer = 1, queue = 5, queueMs = 600000 }
+
+        --- Return a worker and a runtime whose only peer is busy. A waiting request finds the configuration that `pushed` returns.
+        local function busy_runtime(pushed)
+            local worker
+            worker = new_worker({ refresh = function(id)
+                local config = pushed and pushed()
+                return config and worker:runtime(id, config)
+            end })
+            local runtime = worker:runtime("u", { peers = { "a:1" }, limits = LONG_QUEUE })
+            assert.is_true(admit(runtime))
+            assert.is_true(runtime:enter(runtime.ready[1]))
+            return worker, runtime
+        end
+
+        it("ask a client to retry within a minute, however long the queue timeout is", function()
+            local _, runtime = busy_runtime()
+            proxy.on_wait = function() clock.at = clock.at + 100 end
+            local before = clock.at
+            assert.same({ false, 60 }, { admit(runtime) })
+            assert.is_true(clock.at - before >= 600)
+        end)
+
+        it("stop waiting when the request's own timeout ends", function()
+            local _, runtime = busy_runtime()
+            local deadline = clock.at + 2
+            assert.is_false((runtime.admission:enter(deadline)))
+            assert.near(deadline, clock.at, 0.01)
+        end)
+
+        it("give a new peer to a waiting request, and wait while there is no peer at all", function()
+            local begun = clock.at
+            local _, runtime = busy_runtime(function()
+                return { peers = clock.at < begun + 1 and {} or { "b:1" }, limits = LONG_QUEUE }
+            end)
+            assert.is_true(admit(runtime))
+            assert.near(begun + 1, clock.at, 0.02)
+        end)
+
+        it("release a request that was waiting when the limits were removed", function()
+            local _, busy = busy_runtime()
+            local worker
+            worker = new_worker({ refresh = function(id) worker:runtime(id, { peers = { "a:1" } }) end })
+            local runtime = worker:runtime("u", { peers = { "a:1" }, limits = LONG_QUEUE })
+            assert.is_true(admit(runtime))
+            worker:finished("u", 200, reader({ headgate_peer = COUNTED_FOR_UPSTREAM }))
+            assert.same({ 1, 0 }, { busy.admission.running, runtime.admission.running })
+        end)
+
+        it("stay in the metrics once a request has waited", function()
+            local _, runtime = busy_runtime()
+            local scraped_worker = new_worker()
+            assert.same({}, (scraped_worker:list_used_upstreams()))
+            runtime.admission:enter(clock.at + 0.01)
+            assert.same({ "u" }, (scraped_worker:list_used_upstreams()))
+        end)
+
+        describe("when other pods have used up the shared counters", function()
+            local LIMITED = { peers = { "a:1", "b:1" }, limits = { peer = 1, queue = 1 } }
+            local worker1, worker2
+
+            before_each(function()
+                worker1, worker2 = new_worker(), new_worker()
+                local pod = 0
+                repeat
+                    pod = pod + 1
+                until not worker1.counters:find("pod " .. pod)
+            end)
+
+            it("hold over all workers, for each peer and for the queue", function()
+                local runtime, other_runtime = worker1:runtime("u", LIMITED), worker2:runtime("u", LIMITED)
+                assert.is_true(admit(runtime) and runtime:enter(runtime.ready[1]))
+                assert.is_true(admit(other_runtime))
+                assert.is_false(other_runtime:enter(other_runtime.ready[1]))
+                proxy.on_wait = function()
+                    proxy.on_wait = nil
+                    assert.equal(1, other_runtime.admission:waiting())
+                    other_runtime.admission:leave()
+                end
+                assert.is_true(admit(runtime))
+                assert.is_nil(proxy.on_wait)
+            end)
+
+            it("forget the requests of a dead worker", function()
+                local runtime, other_runtime = worker1:runtime("u", LIMITED), worker2:runtime("u", LIMITED)
+                assert.is_true(admit(other_runtime) and admit(other_runtime))
+                assert.is_false(runtime.admission:try_enter())
+                local losses = worker1.counters:losses()
+                worker1.counters:reap(worker1.pid, function(pid) return pid ~= worker2.pid end)
+                assert.is_true(runtime.admission:try_enter())
+                assert.not_equal(losses, worker1.counters:losses())
+            end)
+
+            it("keep counting together when counters become free", function()
+                local runtime = worker1:runtime("u", LIMITED)
+                assert.is_true(admit(runtime) and admit(runtime))
+                for _ = 1, 12 do -- the other pods' counters expire after eleven minutes
+                    clock.at = clock.at + 60
+                    worker1:sweep(nil, function() end)
+                end
+                assert.is_number(worker2.counters:find("another pod"))
+                assert.is_false(worker2:runtime("u", LIMITED).admission:try_enter())
+            end)
+        end)
+
         it("do not count the capacity of ejected peers", function()
             local worker = new_worker()
             local runtime = worker:runtime("u", {

@@ -120,13 +120,16 @@ func (b *balancing) apply(override *claim.Balancing) {
 	settings.Ejection = applyEjection(settings.Ejection, override)
 }
 
-// Without a concurrency limit, no request is ever queued.
+// Without a concurrency limit, no request is ever queued, and every abandoned one is cancelled anyway.
 func normalizeLimits(l model.Limits) model.Limits {
 	if l.PeerRequests == 0 {
 		l.Queue = 0
 	}
 	if l.Queue == 0 {
 		l.QueueTimeout = 0
+	}
+	if l.PeerRequests == 0 && l.Requests == 0 {
+		l.CancelAbandoned = false
 	}
 	return l
 }

@@ -60,8 +60,8 @@ local function report_port_error(id)
     core.meta:safe_set("source port error upstream", id)
 end
 
--- peer_registry and hung_peer_detector need each other, so the detector is declared here and created after the registry.
-local hung_peer_detector
+-- These two and peer_registry need each other, so they are declared here and created after the registry.
+local hung_peer_detector, upstreams
 local upload_judge = cut_uploads.new({
     get = get_variable, body_length = variables.body_length, later = start_timer,
     send_probe = function(...) return hung_peer_detector:send_within_limits(...) end,
@@ -72,6 +72,7 @@ local peer_registry = peers.new({
     workers = ngx.worker.count, get = get_variable, client_closed = connection.closed,
     defer = core.cleanups.defer, is_body_unsent = upload_judge.is_body_unsent, on_cut_upload = upload_judge.examine,
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),
+    refresh = function(id) upstreams:get(id, state:stamp()) end,
     on_abandoned = function(upstream_state, peer, read_variable)
         hung_peer_detector:suspect(upstream_state, peer, read_variable)
     end,
@@ -100,7 +101,7 @@ local function crc32(text)
     return sum
 end
 
-local upstreams = state:kind("upstream", builder.new({
+upstreams = state:kind("upstream", builder.new({
     crc32 = crc32, get = get_variable, random = math.random, now = monotonic_now, peers = peer_registry, ngx = ngx,
     dict = ngx.shared.headgate_clients, saved_bindings = saved.bindings, group = group_sender, activity = activity,
 }))

@@ -121,6 +121,7 @@ local failure_reports = config.metrics and failure_report.new({
 local failure_tracker = failures.new({
     ngx = ngx, get = get_variable, lacks_source_port = lacks_source_port, is_body_unsent = balancing.is_body_unsent,
     outcome = outcome, has_lost_login = balancing.logins.has_lost_connection, is_inspected = respond.is_inspected,
+    was_abandoned = handover.was_abandoned,
     body_limit = function() return route_policy.parse_with_body_limit(get_variable("headgate_policy") or "").max_body end,
     report = failure_reports and failure_reports.add,
 })

@@ -132,10 +132,9 @@ local function drop_removed_peers(self, peer_index, pushed_peers)
     return any_in_flight
 end
 
---- Set holder.counter to the shared counter named `key`, and write this worker's count into that counter. If the holder had another counter
--- before, this worker's count in the old one is set to 0. A nil key only releases the old counter.
-local function assign_counter(counters, holder, key, count)
-    local counter = key and counters:find(key)
+--- Set holder.counter to a shared counter, and write this worker's count into that counter. If the holder had another counter before, this
+-- worker's count in the old one is set to 0. A nil counter only releases the old one.
+local function assign_counter(counters, holder, counter, count)
     if counter ~= holder.counter then
         if holder.counter then
             counters:set(holder.counter, 0)
@@ -166,23 +165,24 @@ end
 function _M.find_counters(self)
     local counters, admission_control = self.registry.counters, self.admission
     -- counts_per_peer says whether the peers should have counters, and has_peer_counters says whether they have them at the moment. The two
-    -- differ after a push has switched counting on or off. If it is off, the key is nil, which releases the peer's counter.
+    -- differ after a push has switched counting on or off. If it is off, the peers' counters are released.
     if self.counts_per_peer or self.has_peer_counters then
+        local find = self.peer_limit and counters.find_for_limit or counters.find
         for _, peer in pairs(peers_by_address(self)) do
-            local key = self.counts_per_peer and key_of(self, peer) or nil
-            assign_counter(counters, peer, key, peer.own_in_flight)
+            local counter = self.counts_per_peer and find(counters, key_of(self, peer)) or nil
+            assign_counter(counters, peer, counter, peer.own_in_flight)
         end
         self.has_peer_counters = self.counts_per_peer
     end
     if admission_control ~= UNLIMITED_ADMISSION then
-        local admitted_key = admission_control.bounded and self.id or nil
-        assign_counter(counters, admission_control, admitted_key, admission_control.running)
+        local admitted_counter = admission_control.bounded and counters:find_for_limit(self.id) or nil
+        assign_counter(counters, admission_control, admitted_counter, admission_control.running)
         -- With a queue, share two more numbers, each of which is wrapped in a table such as { value = 3 }:
         --   "<upstream ID>|queue"   how many requests wait
         --   "<upstream ID>|ticket"  the sequence number of the request that has waited longest
         for name, holder in pairs({ queue = admission_control.queue.length, ticket = admission_control.queue.oldest }) do
-            local key = admission_control.queue_size > 0 and shared_key(self.id, name) or nil
-            assign_counter(counters, holder, key, holder.value)
+            local counter = admission_control.queue_size > 0 and counters:find_for_limit(shared_key(self.id, name)) or nil
+            assign_counter(counters, holder, counter, holder.value)
         end
     end
     if self.budget then
@@ -222,6 +222,7 @@ local function apply_limits(self, limits)
     self.has_peer_limit = limits.peer ~= nil
     self.keepalive_share = limits.peer and max_keepalive_per_worker(limits.peer, self.registry.workers())
     self.has_concurrency_limit = self.admission.bounded
+    self.waits_for_abandoned = self.admission.bounded and not limits.cancel
 end
 
 function _M.tracks_requests(config)
