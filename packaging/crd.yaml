@@ -370,12 +370,16 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       requests:
-                        description: "How many requests a client may send in the period. Required."
+                        description: "How many requests a client may send in the period. A limit has either requests and per, or concurrent."
                         type: integer
                         nullable: true
                       per:
-                        description: "The period of the limit. Limits per second or minute refill at a steady rate. Limits per hour, day or month are quotas, which follow the UTC calendar and survive restarts. Values: second, minute, hour, day, month. Required."
+                        description: "The period of the limit. Limits per second or minute refill at a steady rate. Limits per hour, day or month are quotas, which follow the UTC calendar and survive restarts. Values: second, minute, hour, day, month."
                         type: string
+                        nullable: true
+                      concurrent:
+                        description: "How many requests a client may have in progress on each edge host, including those that wait in a queue, streams and WebSockets."
+                        type: integer
                         nullable: true
                       by:
                         description: "What requests are counted by: address (the client IP), consumer (the same as the sub claim), or the name of a claim. A request without that claim is counted by its consumer, and a request without a consumer by its client IP. Default: address."
@@ -396,7 +400,7 @@ spec:
                         type: integer
                         nullable: true
                       scope:
-                        description: "Whether each edge host counts for itself, or all hosts of the group count together. Values: host, group. Default: host."
+                        description: "Whether each edge host counts for itself, or all hosts of the group count together. A limit with concurrent is always per host. Values: host, group. Default: host."
                         type: string
                         nullable: true
                 forward:

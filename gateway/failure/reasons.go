@@ -152,9 +152,9 @@ func limitReasons() []Description {
 			Advice:      "Raise the annotation limit-rps or limit-rpm, or limits in the EdgePolicy.",
 		},
 		{
-			Reason: "connection-limited", Class: Refusal, Statuses: "503",
+			Reason: "connection-limited", Class: Refusal, Statuses: "429, 503",
 			Explanation: "the client has too many requests open at once",
-			Advice:      "Raise the annotation limit-connections.",
+			Advice:      "Raise the annotation limit-connections, or concurrent in the limits of the EdgePolicy.",
 		},
 		{
 			Reason: "backend-busy", Class: Fault, Statuses: "503", AboutBackend: true,

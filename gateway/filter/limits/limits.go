@@ -1,5 +1,5 @@
-// Package limits implements the EdgePolicy block "limits": rate limits and quotas per client IP, per authenticated user ("consumer"), or
-// per value of an identity claim.
+// Package limits implements the EdgePolicy block "limits": rate limits, quotas and limits on concurrent requests. They count per client IP,
+// per authenticated user ("consumer"), or per value of an identity claim.
 package limits
 
 import (
@@ -27,12 +27,13 @@ func Kind() filter.Kind {
 
 // Spec is one limit as users write it.
 type Spec struct {
-	Requests   int64               `json:"requests" required:"true" doc:"How many requests a client may send in the period."`
-	Per        string              `json:"per" required:"true" enum:"second,minute,hour,day,month" doc:"The period of the limit. Limits per second or minute refill at a steady rate. Limits per hour, day or month are quotas, which follow the UTC calendar and survive restarts."`
+	Requests   *int64              `json:"requests" doc:"How many requests a client may send in the period. A limit has either requests and per, or concurrent."`
+	Per        string              `json:"per" enum:"second,minute,hour,day,month" doc:"The period of the limit. Limits per second or minute refill at a steady rate. Limits per hour, day or month are quotas, which follow the UTC calendar and survive restarts."`
+	Concurrent *int64              `json:"concurrent" doc:"How many requests a client may have in progress on each edge host, including those that wait in a queue, streams and WebSockets."`
 	By         string              `json:"by" default:"address" doc:"What requests are counted by: address (the client IP), consumer (the same as the sub claim), or the name of a claim. A request without that claim is counted by its consumer, and a request without a consumer by its client IP."`
 	Claims     map[string][]string `json:"claims" doc:"Applies the limit only to requests that have, for each of these claims, one of the values."`
 	IPv6Prefix int                 `json:"ipv6Prefix" default:"64" doc:"IPv6 addresses that share a prefix of this length count as one client."`
-	Scope      string              `json:"scope" default:"host" enum:"host,group" doc:"Whether each edge host counts for itself, or all hosts of the group count together."`
+	Scope      string              `json:"scope" default:"host" enum:"host,group" doc:"Whether each edge host counts for itself, or all hosts of the group count together. A limit with concurrent is always per host."`
 }
 
 func (Spec) Doc() string {
@@ -48,9 +49,11 @@ type Filter struct {
 type Limit struct {
 	filter.Origin
 	// CounterID is a hash that identifies this limit's counters.
-	CounterID  string            `json:"counters" show:"plain"`
-	Requests   int64             `json:"requests"`
-	Per        string            `json:"per" show:"plain"`
+	CounterID string `json:"counters" show:"plain"`
+	Requests  int64  `json:"requests,omitzero"`
+	Per       string `json:"per,omitzero" show:"plain"`
+	// Concurrent is 0 for a rate or a quota. Otherwise Requests and Per are zero.
+	Concurrent int64             `json:"concurrent,omitzero"`
 	By         string            `json:"by" show:"plain"`
 	Claims     claims.Conditions `json:"claims,omitzero" show:"plain"`
 	IPv6Prefix int               `json:"ipv6Prefix"`
@@ -67,6 +70,8 @@ const (
 	maxRate   = 1_000_000     // per second or minute
 	maxQuota  = 1_000_000_000 // per hour, day or month
 
+	maxConcurrent = 1_000_000
+
 	minIPv6Prefix = 32
 	maxIPv6Prefix = 128
 )
@@ -78,7 +83,11 @@ func readBlock(b *filter.Block, specs *[]Spec) {
 		element := b.At("[%d]", i)
 		limit := readLimit(element, &spec)
 		if duplicate := slices.IndexFunc(f.List, func(l Limit) bool { return l.CounterID == limit.CounterID }); duplicate >= 0 {
-			element.Refuse("", "it counts the same requests in the same period as entry %d; remove one of them", duplicate)
+			when := "in the same period"
+			if spec.Concurrent != nil {
+				when = "in progress"
+			}
+			element.Refuse("", "it counts the same requests %s as entry %d; remove one of them", when, duplicate)
 		}
 		f.List = append(f.List, limit)
 	}
@@ -86,17 +95,12 @@ func readBlock(b *filter.Block, specs *[]Spec) {
 }
 
 func readLimit(b *filter.Block, spec *Spec) Limit {
-	limit := Limit{
-		Origin: b.Origin, Requests: spec.Requests, Per: spec.Per, Claims: claims.Read(b, ".claims", spec.Claims),
-		IPv6Prefix: spec.IPv6Prefix,
-	}
+	limit := Limit{Origin: b.Origin, Per: spec.Per, Claims: claims.Read(b, ".claims", spec.Claims), IPv6Prefix: spec.IPv6Prefix}
 	limit.SharedByAllHosts = spec.Scope == "group"
-	maxRequests := int64(maxQuota)
-	if spec.Per == "second" || spec.Per == "minute" {
-		maxRequests = maxRate
-	}
-	if spec.Requests < 1 || spec.Requests > maxRequests {
-		b.Refuse(".requests", "%d is out of range; write from 1 to %d", spec.Requests, maxRequests)
+	if spec.Concurrent != nil {
+		limit.Concurrent = readConcurrent(b, spec)
+	} else {
+		limit.Requests = readRequests(b, spec)
 	}
 	if spec.IPv6Prefix < minIPv6Prefix || spec.IPv6Prefix > maxIPv6Prefix {
 		b.Refuse(".ipv6Prefix", "%d is out of range; write from %d to %d", spec.IPv6Prefix, minIPv6Prefix, maxIPv6Prefix)
@@ -104,6 +108,39 @@ func readLimit(b *filter.Block, spec *Spec) Limit {
 	limit.By = readClientKey(b, spec.By)
 	limit.CounterID = counterID(&limit)
 	return limit
+}
+
+func readRequests(b *filter.Block, spec *Spec) int64 {
+	if spec.Requests == nil {
+		b.Refuse(".requests", "the field is required; write requests and per, or concurrent")
+		return 0
+	}
+	switch spec.Per {
+	case "":
+		b.Refuse(".per", "the field is required with requests; write one of second, minute, hour, day, month")
+		return 0
+	case "second", "minute":
+		return readCount(b, ".requests", *spec.Requests, maxRate)
+	default:
+		return readCount(b, ".requests", *spec.Requests, maxQuota)
+	}
+}
+
+func readConcurrent(b *filter.Block, spec *Spec) int64 {
+	if spec.Requests != nil || spec.Per != "" {
+		b.Refuse(".concurrent", "it cannot be combined with requests or per; write two limits")
+	}
+	if spec.Scope == "group" {
+		b.Refuse(".scope", "each edge host counts concurrent requests for itself; remove scope, and divide the limit among the active hosts")
+	}
+	return readCount(b, ".concurrent", *spec.Concurrent, maxConcurrent)
+}
+
+func readCount(b *filter.Block, field string, count, highest int64) int64 {
+	if count < 1 || count > highest {
+		b.Refuse(field, "%d is out of range; write from 1 to %d", count, highest)
+	}
+	return count
 }
 
 func readClientKey(b *filter.Block, by string) string {
@@ -141,6 +178,7 @@ func (l *Limit) WithoutIdentity() string {
 
 // counterID hashes the fields that determine what a limit counts. It omits the number of requests and the position in the list,
 // so that editing those does not reset the counts. Quotas are stored on disk under this ID, so a change to this function resets them all.
+// A limit on concurrent requests differs from the others by its empty period.
 func counterID(l *Limit) string {
 	ipv6Prefix := 0
 	if l.By == byAddress {
@@ -170,6 +208,9 @@ func (f Filter) Describe() filter.Settings {
 		countByPolicy[l.Policy]++
 		name := fmt.Sprintf("limits[%d]", indexInPolicy)
 		text := fmt.Sprintf("%d per %s by %s", l.Requests, l.Per, l.By)
+		if l.Concurrent > 0 {
+			text = fmt.Sprintf("%d concurrent by %s", l.Concurrent, l.By)
+		}
 		if len(l.Claims) > 0 {
 			text += " with " + l.Claims.String()
 		}

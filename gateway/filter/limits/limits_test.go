@@ -21,6 +21,14 @@ func TestPushedJSON(t *testing.T) {
 			`"ipv6Prefix":64,"group":true}]}`)
 }
 
+func TestConcurrencyLimitHasCountersOfItsOwn(t *testing.T) {
+	f := blocktest.Read(t, Kind(), `[{requests: 4, per: second, by: consumer}, {concurrent: 4, by: consumer}]`).Filters[0].(Filter)
+	rate, concurrent := f.List[0], f.List[1]
+	if concurrent.Concurrent != 4 || concurrent.By != byConsumer || concurrent.CounterID == rate.CounterID {
+		t.Errorf("got %+v beside %+v", concurrent, rate)
+	}
+}
+
 // Counts survive an edit if the limit keeps its counter ID. Each case is an edited list, with whether its last limit keeps the ID of the
 // original limit. The position in the list, the number of requests, ipv6Prefix and the order of claim values do not affect the ID. The
 // period, `by` and the claims do.
@@ -45,6 +53,12 @@ func TestWhichEditsKeepTheCounts(t *testing.T) {
 func TestInvalidLimitsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		`[{per: day}]`:                                       "spec.limits[0].requests: the field is required",
+		`[{requests: 1}]`:                                    "spec.limits[0].per: the field is required",
+		`[{concurrent: 0}]`:                                  "spec.limits[0].concurrent: 0 is out of range",
+		`[{concurrent: 2, per: day}]`:                        "write two limits",
+		`[{concurrent: 2, requests: 5}]`:                     "write two limits",
+		`[{concurrent: 2, scope: group}]`:                    "spec.limits[0].scope: each edge host counts concurrent requests for itself",
+		`[{concurrent: 2}, {concurrent: 3}]`:                 "spec.limits[1]: it counts the same requests in progress as entry 0",
 		`[{requests: 0, per: day}]`:                          "spec.limits[0].requests: 0 is out of range",
 		`[{requests: 2000000, per: minute}]`:                 "write from 1 to 1000000",
 		`[{requests: 1, per: week}]`:                         "write one of second, minute, hour, day, month",

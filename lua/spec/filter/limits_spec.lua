@@ -1,6 +1,8 @@
 local new_fake_pdk = require "spec.support.clocked"
 local end_of_period = require("headgate.filter.limits.quota").end_of
+local fixture = require "spec.support.fixture"
 local handler = require "headgate.filter.limits.handler"
+local in_flight = require "headgate.pdk.in_flight"
 local quota_files = require "headgate.shared.quota_files"
 
 describe("limits", function()
@@ -70,6 +72,73 @@ describe("limits", function()
         pdk.time = pdk.time + 20
         assert.same({ passed(0, 60), rejected(20) }, { send(), send() })
         assert.equal(2, pdk.counts.limited_total)
+    end)
+
+    describe("on concurrent requests", function()
+        local hooks, current_request
+
+        before_each(function()
+            local counters = fixture.counters()
+            function pdk.in_flight(name)
+                return in_flight.new({ counters = counters, now = pdk.now, name = name, place = function() return current_request end })
+            end
+            hooks = handler.new(pdk)
+        end)
+
+        local function build(...)
+            local conf = { list = { ... } }
+            for i, limit in ipairs(conf.list) do
+                limit.policy, limit.counters, limit.ipv6Prefix = "shop/p", tostring(i), 64
+            end
+            hooks.build(conf, {})
+            return conf
+        end
+
+        --- Return the failure reason, or "passed". The second result ends the request.
+        local function begin(conf, user)
+            local outcome = "passed"
+            local r = {
+                get = function() return "abcd" end, claims_of = function() return { sub = user } end, exempt = function() end,
+                answer = function(_, _, reason)
+                    outcome = reason
+                    return true
+                end,
+            }
+            local function finish()
+                current_request = r
+                hooks.log(conf, r)
+            end
+            current_request = r
+            if hooks.limit(conf, r) or hooks.access(conf, r) then
+                finish()
+            end
+            return outcome, finish
+        end
+
+        it("count a request in each limit until it ends", function()
+            local conf = build({ concurrent = 1, by = "sub" }, { concurrent = 2, by = "address" })
+            for _ = 1, 2 do
+                local _, finish_ann = begin(conf, "ann")
+                assert.equal("connection-limited", (begin(conf, "ann")))
+                local outcome, finish_bob = begin(conf, "bob")
+                assert.same({ "passed", "connection-limited" }, { outcome, (begin(conf, "joe")) })
+                finish_ann()
+                finish_bob()
+            end
+        end)
+
+        it("share their counts among routes, and use up no quota when they reject", function()
+            local function new_conf()
+                return build({ concurrent = 1, by = "sub" }, { requests = 2, per = "day", by = "sub" })
+            end
+            local first_route, second_route = new_conf(), new_conf()
+            local _, finish = begin(first_route, "ann")
+            assert.equal("connection-limited", (begin(second_route, "ann")))
+            finish()
+            local outcome, finish_second = begin(second_route, "ann")
+            finish_second()
+            assert.same({ "passed", "rate-limited", "rate-limited" }, { outcome, (begin(first_route, "ann")), (begin(first_route, "ann")) })
+        end)
     end)
 
     it("resets a quota at the end of the calendar period", function()
