@@ -1,0 +1,186 @@
+package longrequests_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
+)
+
+// fullQueue gives the site one pod with two long requests, behind which eight short ones wait.
+func fullQueue(s *site) (busyPod *pod, long, waiting pending) {
+	s.ruleFields = "timeouts: {request: 0s}"
+	busyPod = s.startPod("busy")
+	s.apply(queueOf(2), busyPod)
+	long = s.begin(2, s.routeURL()+"/hold")
+	s.awaitHeld(busyPod, 2)
+	waiting = s.begin(8, s.routeURL())
+	s.awaitQueued(8)
+	return busyPod, long, waiting
+}
+
+// A scrape makes a worker apply pushes too. So these cases read no metrics between a change and the responses.
+func TestWaitingRequestsFollowChangesOfTheService(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(s *site, busyPod *pod){
+		"a pod is added":       func(s *site, busyPod *pod) { s.apply(queueOf(2), busyPod, s.startPod("new")) },
+		"the pod is replaced":  func(s *site, _ *pod) { s.apply(queueOf(2), s.startPod("new")) },
+		"the limit is removed": func(s *site, busyPod *pod) { s.apply("", busyPod) },
+		"no pod is ready for a while": func(s *site, busyPod *pod) {
+			s.apply(queueOf(2))
+			s.apply(queueOf(2), busyPod, s.startPod("new"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, shared.Get(t))
+			busyPod, long, waiting := fullQueue(s)
+			change(s, busyPod)
+			s.expectAll(waiting, http.StatusOK)
+			busyPod.release()
+			s.expectAll(long, http.StatusOK)
+			s.awaitQueued(0)
+		})
+	}
+}
+
+func TestWaitingRequestsEndAfterTheirServiceIsDeleted(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, shared.Get(t))
+	busyPod, long, waiting := fullQueue(s)
+	s.Remove(s.name + ".yaml")
+	s.Settle(t)
+	busyPod.release()
+	s.expectAll(long, http.StatusOK)
+	for range cap(waiting.responses) {
+		(<-waiting.responses).Must(t)
+	}
+}
+
+func TestRequestsThatWaitInOldWorkersUseANewPod(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, startGateway(t, ""))
+	busyPod, _, waiting := fullQueue(s)
+	s.reload()
+	s.awaitQueued(8)
+	s.apply(queueOf(2), busyPod, s.startPod("new"))
+	s.expectAll(waiting, http.StatusOK)
+}
+
+func (s *site) reload() {
+	s.t.Helper()
+	before := s.Status(s.t).Proxy.Generation
+	s.Configure("clientBodyTimeout: 47s")
+	product.Must(s.t, s.Command("reload").Run())
+	if s.Settle(s.t).Proxy.Generation == before {
+		s.t.Fatal("nginx was not reloaded")
+	}
+}
+
+func TestTheRequestTimeoutEndsALongWait(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, shared.Get(t))
+	s.ruleFields = "timeouts: {request: 200ms}"
+	p := s.startPod("busy")
+	s.apply(queueOf(1), p)
+	s.begin(1, s.ingressURL()+"/hold")
+	s.awaitHeld(p, 1)
+	if got := s.expect(http.StatusServiceUnavailable, s.routeURL()).Header.Get("Retry-After"); got != "60" {
+		t.Errorf("Retry-After is %q with a queue timeout of ten minutes", got)
+	}
+}
+
+// The queue has room for more requests than the worker has connections.
+func TestAQueueLeavesConnectionsForOtherServices(t *testing.T) {
+	t.Parallel()
+	const connections = 512
+	g := startGateway(t, fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, workerConnections: %d}", connections))
+	s, neighbor := newSite(t, g), newSite(t, g)
+	neighbor.apply("", neighbor.startPod("quick"))
+	busyPod := s.startPod("busy")
+	s.ingressAnnotations = `nginx.ingress.kubernetes.io/proxy-read-timeout: "600"`
+	s.apply(queueOf(1), busyPod)
+	// Each batch is queued or refused before the next is sent, so that nginx never has to close a connection unread.
+	const batchSize = 32
+	var batches []pending
+	refused := func() (n int) {
+		for _, batch := range batches {
+			n += len(batch.responses)
+		}
+		return n
+	}
+	for sent := batchSize; sent <= connections+2*batchSize; sent += batchSize {
+		batches = append(batches, s.begin(batchSize, s.ingressURL()+"/hold"))
+		s.awaitCount("queued and refused requests", sent-1, func() int { return s.metric("upstream_queued_requests") + refused() })
+	}
+	if queued := s.metric("upstream_queued_requests"); queued < connections/2 || queued > connections*8/10 {
+		t.Errorf("%d requests wait in a worker with %d connections", queued, connections)
+	}
+	s.awaitCount("requests that overload protection has refused", refused(), func() int { return s.failures("overloaded") })
+	for range 20 {
+		neighbor.expect(http.StatusOK, neighbor.routeURL())
+	}
+}
+
+func TestCancelAbandoned(t *testing.T) {
+	t.Parallel()
+	for name, ruleFields := range map[string]string{"plain": "", "with filters": "timeouts: {request: 0s}"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, shared.Get(t))
+			s.ruleFields = ruleFields
+			p := s.startPod("model")
+			s.apply(queueOf(1)+`, headgate.io/cancel-abandoned: "true"`, p)
+			http2 := s.HTTPClient()
+			http2.Protocol = httpclient.HTTP2
+			secureURL := strings.Replace(s.routeURL(), "http:", "https:", 1)
+			requests := []httpclient.Request{
+				{URL: s.routeURL()}, {URL: s.ingressURL()}, {URL: secureURL}, {URL: s.routeURL(), Method: http.MethodPost, Body: "prompt"},
+				{URL: secureURL, Via: http2.Transport()}, // This client resets only its stream.
+			}
+			for _, request := range requests {
+				request.URL += "/hold"
+				first := s.beginWith(s.HTTPClient(), 1, request)
+				s.awaitHeld(p, 1)
+				leavesQueue := s.beginWith(s.HTTPClient(), 1, request)
+				s.awaitQueued(1)
+				leavesQueue.leave()
+				s.awaitQueued(0)
+				next := s.beginWith(s.HTTPClient(), 1, request)
+				s.awaitQueued(1)
+				first.leave()
+				s.awaitQueued(0)
+				s.awaitHeld(p, 1)
+				next.leave()
+				s.awaitHeld(p, 0)
+			}
+			if timeouts := s.failures("endpoint-timeout"); timeouts > 0 {
+				t.Errorf("%d requests stayed at the pod until their timeout", timeouts)
+			}
+		})
+	}
+}
+
+func TestAStoppedStreamIsNoCrash(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, shared.Get(t))
+	p := s.startPod("model")
+	s.apply(queueOf(50), p)
+	for _, url := range []string{s.routeURL(), s.ingressURL()} {
+		for range 5 {
+			product.Must(t, s.HTTPClient().Open(t, httpclient.Request{URL: url + "/stream"}).Body.Close())
+		}
+	}
+	s.awaitCount("stopped streams", 10, func() int { return s.failures("client-closed") + s.failures("response-aborted") })
+	// These requests may get the memory addresses of the stopped ones.
+	for range 5 {
+		s.HTTPClient().Get(t.Context(), s.ingressURL()+"/crash")
+	}
+	s.awaitCount("failures", 15, func() int { return s.metric("failures_total", `namespace="`+s.name+`"`) })
+	if stopped, crashed := s.failures("client-closed"), s.failures("response-aborted"); stopped != 10 || crashed != 5 {
+		t.Errorf("%d streams count as stopped and %d as crashed, want 10 and 5", stopped, crashed)
+	}
+}
