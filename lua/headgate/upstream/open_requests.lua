@@ -120,10 +120,20 @@ function _M.new(deps)
         end
     end
 
+    --- Such a request needs the scan if its client leaves, and one that waits in a queue may still become a stream.
+    local function has_limited_requests()
+        for _, runtime in pairs(deps.peers.runtimes) do
+            if runtime.has_concurrency_limit and not runtime:idle() then
+                return true
+            end
+        end
+        return false
+    end
+
     --- After a reload, nginx runs no more periodic timers in the old worker. drain() replaces them: it inspects the open requests once a
-    -- second, until that worker's last stream or stalled request has ended.
+    -- second, until that worker's last stream, stalled request or request with a concurrency limit has ended.
     function self.drain()
-        while inspect(list_open_requests()) or any_stalled do
+        while inspect(list_open_requests()) or any_stalled or has_limited_requests() do
             any_stalled = false
             deps.sleep(1)
         end

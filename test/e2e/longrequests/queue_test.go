@@ -2,7 +2,9 @@ package longrequests_test
 
 import (
 	"fmt"
+	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -70,6 +72,20 @@ func TestRequestsThatWaitInOldWorkersUseANewPod(t *testing.T) {
 	s.expectAll(waiting, http.StatusOK)
 }
 
+func TestAStreamThatIsStoppedInAnOldWorkerFreesItsPlace(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, startGateway(t, ""))
+	s.ingressAnnotations = `nginx.ingress.kubernetes.io/proxy-read-timeout: "600"`
+	p := s.startPod("model")
+	s.apply(queueOf(1), p)
+	stream := s.HTTPClient().Open(t, httpclient.Request{URL: s.ingressURL() + "/stream"})
+	s.reload()
+	waiting := s.begin(1, s.ingressURL())
+	s.awaitQueued(1)
+	product.Must(t, stream.Body.Close())
+	s.expectAll(waiting, http.StatusOK)
+}
+
 func (s *site) reload() {
 	s.t.Helper()
 	before := s.Status(s.t).Proxy.Generation
@@ -123,6 +139,45 @@ func TestAQueueLeavesConnectionsForOtherServices(t *testing.T) {
 	for range 20 {
 		neighbor.expect(http.StatusOK, neighbor.routeURL())
 	}
+}
+
+// The workers share 32,768 counters, and least_conn takes one for each pod.
+func TestALimitHoldsBesideAnyNumberOfPods(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, "")
+	everyAddress := httptest.NewUnstartedServer(http.NotFoundHandler())
+	product.Must(t, everyAddress.Listener.Close())
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", ":0") // the package has its own network, with only loopback
+	product.Must(t, err)
+	everyAddress.Listener = listener
+	everyAddress.Start()
+	t.Cleanup(everyAddress.Close)
+	const services, podsPerService = 34, 1000
+	var documents []string
+	for i := range services {
+		var addresses []string
+		for k := range podsPerService {
+			addresses = append(addresses, fmt.Sprintf("127.%d.%d.%d:%d", i+1, k/250, k%250+1, listener.Addr().(*net.TCPAddr).Port))
+		}
+		service := product.Service{Name: "web", Namespace: fmt.Sprint("large", i), Annotations: "headgate.io/load-balance: least_conn"}
+		documents = append(documents, service.At(addresses...), product.Route{Kind: "HTTPRoute", Namespace: service.Namespace}.Manifest())
+	}
+	g.Write("large.yaml", documents...)
+	g.Settle(t)
+	s := newSite(t, g)
+	for i := range services {
+		if got := s.get(fmt.Sprintf("http://large%d.route.test", i)); got.Body != "404 page not found\n" {
+			t.Fatalf("no pod has responded: %v", got)
+		}
+	}
+
+	p := s.startPod("limited")
+	s.apply(queueOf(2), p)
+	requests := s.begin(64, s.routeURL()+"/hold") // enough connections to reach both workers
+	s.awaitQueued(62)
+	s.awaitHeld(p, 2)
+	p.release()
+	s.expectAll(requests, http.StatusOK)
 }
 
 func TestCancelAbandoned(t *testing.T) {
