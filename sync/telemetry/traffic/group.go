@@ -140,8 +140,8 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	return response
 }
 
-// reservedBytes is the part of the message that is needed for other things than the current body. The caller must append the result.
-func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int, currentStep uint32, reservedBytes int) (long []longCounts) {
+// extraBytes is the part of the message that is needed for other things than the current body. The caller must append the result.
+func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int, currentStep uint32, extraBytes int) (long []longCounts) {
 	// A label looks like "a.test\nshop/web\nweb\n80". In JSON, it also needs quotes, a comma, and escapes for up to four newlines.
 	const jsonOverheadPerLabel = len(`"\n\n\n\n",`)
 	busiest, failing := m.rank(limit)
@@ -152,8 +152,8 @@ func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int,
 				continue
 			}
 			label := ranked[i].label
-			reservedBytes += len(label) + jsonOverheadPerLabel + binary.Size(longCounts{})
-			if len(response.Body)+reservedBytes > group.MaxBodyBytes {
+			extraBytes += len(label) + jsonOverheadPerLabel + binary.Size(longCounts{})
+			if len(response.Body)+extraBytes > group.MaxBodyBytes {
 				return long
 			}
 			response.Head.Labels = append(response.Head.Labels, label)
