@@ -207,10 +207,14 @@ func (f Filter) Describe() filter.Settings {
 		indexInPolicy := countByPolicy[l.Policy] // f.List may hold the limits of several policies.
 		countByPolicy[l.Policy]++
 		name := fmt.Sprintf("limits[%d]", indexInPolicy)
-		text := fmt.Sprintf("%d per %s by %s", l.Requests, l.Per, l.By)
-		if l.Concurrent > 0 {
-			text = fmt.Sprintf("%d concurrent by %s", l.Concurrent, l.By)
+		var text string
+		if l.Per != "" {
+			text += fmt.Sprintf("%d per %s ", l.Requests, l.Per)
 		}
+		if l.Concurrent > 0 {
+			text += fmt.Sprintf("%d concurrent ", l.Concurrent)
+		}
+		text += "by " + l.By
 		if len(l.Claims) > 0 {
 			text += " with " + l.Claims.String()
 		}

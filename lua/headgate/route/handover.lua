@@ -9,9 +9,9 @@ local ADDRESS = ffi.typeof("uintptr_t")
 
 local _M = {}
 
---- The entry in long_streams of a response that the proxy has cut off because its client had left. A table of its own would cost every
+-- The entry in long_streams of a response that the proxy has cut off because its client had left. A table of its own would cost every
 -- request a further lookup in forget().
-_M.ABANDONED = "abandoned"
+local ABANDONED = "abandoned"
 
 --- @tparam table deps
 --   get_request
@@ -54,10 +54,11 @@ function _M.new(deps)
         allow_long_stream = function(kind) long_streams[request_key()] = kind end,
         -- Only the requests of Gateway API routes have an entry in long_streams. The result is valid until the response begins.
         is_gateway_route = function() return long_streams[request_key()] ~= nil end,
-        was_abandoned = function() return long_streams[request_key()] == _M.ABANDONED end,
+        was_abandoned = function() return long_streams[request_key()] == ABANDONED end,
         -- upstream/open_requests.lua reads these two tables directly.
         upstreams = upstreams,
         long_streams = long_streams,
+        ABANDONED = ABANDONED,
         forget = function()
             local key = request_key()
             upstreams[key], labels[key] = nil, nil

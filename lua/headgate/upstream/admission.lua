@@ -37,12 +37,14 @@ end
 --   requests  the maximum number of requests in flight to the whole upstream
 --   queue     how many requests may wait
 --   queueMs   how long a request may wait, in milliseconds
+--   cancel    true if a request ends as soon as its client leaves
 function _M:configure(limits)
     self.peer_limit = limits.peer
     self.upstream_limit = limits.requests
     self.queue_size = limits.queue or 0
     self.queue_timeout = (limits.queueMs or DEFAULT_QUEUE_MS) / 1000
     self.bounded = (limits.peer or limits.requests) ~= nil
+    self.waits_for_abandoned = self.bounded and not limits.cancel
 end
 
 local function total_in_flight(self)

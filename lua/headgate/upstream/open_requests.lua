@@ -5,7 +5,6 @@
 -- * If the response of an HTTPRoute is a stream, such as server-sent events, extend its read timeout.
 -- * If the client has left and the peer has begun to respond, abort the response. nginx normally does that by itself. But for an upstream
 --   with a concurrency limit, nginx is told to ignore a client that leaves, because the peer is still busy with that request.
-local ABANDONED = require("headgate.route.handover").ABANDONED
 local download = require "headgate.ffi.download"
 local peers_by_address = require("headgate.upstream.runtime").peers_by_address
 local proxied = require "headgate.ffi.proxied_requests"
@@ -78,7 +77,7 @@ function _M.new(deps)
             if proxied.has_response(request) then
                 if deps.limited and proxied.is_abandoned(request) then
                     download.of(request):abort()
-                    streams[request_key] = ABANDONED
+                    streams[request_key] = deps.handover.ABANDONED
                 elseif streams[request_key] then
                     extend_stream(request, request_key)
                 end

@@ -222,7 +222,7 @@ local function apply_limits(self, limits)
     self.has_peer_limit = limits.peer ~= nil
     self.keepalive_share = limits.peer and max_keepalive_per_worker(limits.peer, self.registry.workers())
     self.has_concurrency_limit = self.admission.bounded
-    self.waits_for_abandoned = self.admission.bounded and not limits.cancel
+    self.waits_for_abandoned = self.admission.waits_for_abandoned
 end
 
 function _M.tracks_requests(config)
