@@ -106,7 +106,9 @@ func TestAKilledWorkerLeavesNoKeyBlocked(t *testing.T) {
 	}
 	s.awaitHeld(p, 0)
 	// This request is refused until a new worker has noticed all deaths.
-	product.Eventually(t, func() error { return s.HTTPClient().Get(t.Context(), s.ingressURL(), keyOf("ann")).Expect(http.StatusOK) })
+	product.Eventually(t, func() error {
+		return s.HTTPClient().Get(t.Context(), s.ingressURL(), keyOf("ann")).Expect(http.StatusOK)
+	})
 	s.awaitCount("served requests", 1, func() int { return s.metric("requests_total", `status="200"`) })
 	s.begin(2, s.ingressURL()+"/hold", keyOf("ann"))
 	s.awaitHeld(p, 2)
