@@ -190,6 +190,8 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework
 		}
 	}
 	switch policy := section.Get("loadBalancerPolicy"); policy.Get("strategy").Text() {
+	case "RoundRobin":
+		annotate(policy, "load-balance", "round_robin")
 	case "WeightedLeastRequest":
 		annotate(policy, "load-balance", "p2c") // "power of two choices": the less busy of two random endpoints
 	case "Random":
@@ -197,7 +199,7 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework
 	case "Cookie":
 		rule.SetSession(framework.Session{DefaultName: affinityCookie})
 	case "RequestHash":
-		policy.Differs("a route cannot balance by a hash of the request, so it uses round robin; " +
+		policy.Differs("a route cannot balance by a hash of the request, so it uses headgate's default algorithm; " +
 			"to keep a client on one pod, set sessionPersistence, or sessionAffinity in the Service")
 	}
 	c.convertHealthCheck(section, checkType, annotate)

@@ -265,6 +265,7 @@ func (m *migration) summarize() {
 	r.Summary.Others = len(m.OfOtherControllers)
 	r.Findings = append([]report.Finding{}, m.in.Findings...) // never nil, so that the JSON has a list
 	r.Findings = append(r.Findings, m.Findings...)
+	r.Findings = append(r.Findings, m.configFile.NotesOnDefaults()...)
 	m.Accepted.Apply(r.Findings)
 	r.Findings = report.Sorted(append(r.Findings, m.Accepted.Unmatched()...))
 }

@@ -213,7 +213,8 @@ func convertLoadBalancer(f framework.Field, r *framework.Route, rule *framework.
 	case hash.Key("type").Text() == "Cookie" && r.IsHTTP():
 		convertCookieHash(hash, rule)
 	default:
-		f.Differs("headgate uses round robin instead; to keep a client on one pod, set sessionPersistence, or sessionAffinity in the Service")
+		f.Differs("headgate uses its default algorithm instead; " +
+			"to keep a client on one pod, set sessionPersistence, or sessionAffinity in the Service")
 	}
 	if window := f.Get("slowStart.window"); window.Exists() {
 		annotate(window, "slow-start", window.Text())

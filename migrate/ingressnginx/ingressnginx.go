@@ -133,6 +133,7 @@ func (m *migration) finish() (_ *Report, err error) {
 	m.Accepted.Apply(m.report.Findings)
 	findings := append([]Finding{}, m.report.Findings...) // never nil, so that the JSON has an array
 	findings = append(findings, m.Accepted.Unmatched()...)
+	findings = append(findings, m.file.NotesOnDefaults()...)
 	m.report.Findings = report.Sorted(findings)
 	return m.input.restoreVariables(&m.report)
 }

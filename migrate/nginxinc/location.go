@@ -265,7 +265,7 @@ func (l *location) convertLoadBalancing(backend gatewayv1.HTTPBackendRef, get fu
 	if method := get("lb-method"); balancingAlgorithm(method) != "" {
 		l.annotateBackend(method, backend, "load-balance", balancingAlgorithm(method))
 	} else if method.Exists() {
-		method.Differs("a route cannot balance by a hash of the request, so it uses round robin; " +
+		method.Differs("a route cannot balance by a hash of the request, so it uses headgate's default algorithm; " +
 			"to keep a client on one pod, set sessionPersistence, or sessionAffinity in the Service")
 	}
 	if fails := get("max-fails"); fails.Int() > 0 {

@@ -68,6 +68,11 @@ func convertToText(t *testing.T, manifests string) map[string]string {
 	for _, m := range result.Manifests {
 		outputs[m.Kind+" "+m.Namespace+"/"+m.Name] = report.CompactJSON(m.Map())
 	}
+	for key, change := range result.Services {
+		if algorithm := change.Annotations["headgate.io/load-balance"]; algorithm != "" {
+			outputs["load-balance of "+key.String()] = algorithm
+		}
+	}
 	outputs["plan"] = fmt.Sprint(result.Steps)
 	outputs["findings"] = fmt.Sprint(result.Findings)
 	for source, verdict := range result.Verdicts {

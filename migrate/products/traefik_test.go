@@ -34,15 +34,20 @@ func TestMissingEnvSourceMattersOnlyForTraefikWithoutFlags(t *testing.T) {
 	}
 }
 
-// headgate uses round robin by default, so the report must mention every other strategy. That includes a mistyped name such as "Round".
-func TestTraefikStrategyOtherThanRoundRobinIsReported(t *testing.T) {
+// The report must mention a strategy that headgate lacks. That includes a mistyped name such as "Round".
+func TestTraefikStrategyIsKeptOrReported(t *testing.T) {
 	const deployment = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: traefik},
   spec: {template: {spec: {containers: [{image: "traefik:v3", args: ["--entrypoints.web.address=:80"]}]}}}}`
-	for strategy, wantReported := range map[string]bool{"": false, "wrr": false, "RoundRobin": false, "p2c": true, "Round": true} {
+	algorithms := map[string]string{"": "", "wrr": "round_robin", "RoundRobin": "round_robin", "p2c": "p2c", "Round": ""}
+	for strategy, wantAlgorithm := range algorithms {
 		route := `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: app},
   spec: {routes: [{match: 'Host("a.test")', services: [{name: web, port: 80, strategy: "` + strategy + `"}]}]}}`
-		verdict := convertToText(t, deployment+"\n---\n"+route)["IngressRoute shop/app"]
-		if reported := strings.Contains(verdict, "uses round robin instead"); reported != wantReported {
+		outputs := convertToText(t, deployment+"\n---\n"+route)
+		if got := outputs["load-balance of shop/web"]; got != wantAlgorithm {
+			t.Errorf("strategy %q: the Service gets the algorithm %q, want %q", strategy, got, wantAlgorithm)
+		}
+		verdict, wantReported := outputs["IngressRoute shop/app"], strategy == "Round"
+		if reported := strings.Contains(verdict, "uses its default algorithm instead"); reported != wantReported {
 			t.Errorf("strategy %q: reported is %t, want %t; the route %s", strategy, reported, wantReported, verdict)
 		}
 	}
