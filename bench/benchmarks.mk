@@ -4,10 +4,10 @@
 .PHONY: bench-programs bench-report bench-cpu bench-failover-storm bench-tail-latency bench-scrape bench-memory bench-propagation
 .PHONY: bench-gateway bench-policies bench-webhook bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach
 .PHONY: bench-clusters bench-control-plane bench-l4 bench-soak bench-overload bench-transfers bench-websockets bench-regex
-.PHONY: bench-dashboard bench-commands
+.PHONY: bench-dashboard bench-commands bench-balancing
 
 # The programs that bench/report/plan.go runs. One go command builds them all, and links only those that have changed.
-REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 restart overload websockets regex
+REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 restart overload websockets regex balancing
 
 bench-programs: ## build everything that bench-report runs
 	@scripts/install-deps.sh bench
@@ -154,6 +154,12 @@ bench-overload: ## measure what other Services notice of a hung one and of slow 
 	@$(MAKE) build
 	$(GO_ENV) go build -o bin/bench-overload ./bench/overload
 	@bin/bench-overload
+
+bench-balancing: ## measure the latency with uneven pods, beside HAProxy and Traefik (root; QUICK=1: short)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build
+	$(GO_ENV) go build -o bin/bench-balancing ./bench/balancing
+	@bin/bench-balancing
 
 bench-transfers: ## measure a distant client's transfers, and the memory of stalled ones, beside HAProxy (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
