@@ -311,7 +311,7 @@ func TestBadValues(t *testing.T) {
 		{"upstreams: {allow: [x]}", `F:1: upstreams.allow[0]: "x" is not a CIDR: write one such as 10.0.0.0/8 or 2001:db8::/32`},
 		{
 			"upstreams: {loadBalance: ip_hash}",
-			`F:1: upstreams.loadBalance: "ip_hash" is not known: write round_robin or least_conn or p2c or ewma or random`,
+			`F:1: upstreams.loadBalance: "ip_hash" is not known: write adaptive or round_robin or least_conn or p2c or ewma or random`,
 		},
 		{"upstreams: {readTimeout: 0s}", "F:1: upstreams.readTimeout: 0s is out of range: write a value from 1ms to 2073600s"},
 		{

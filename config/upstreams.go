@@ -20,7 +20,7 @@ type Upstreams struct {
 	RequireReferenceGrants bool `mapstructure:"requireReferenceGrants" example:"true" change:"restart"`
 
 	// How an endpoint is picked. The annotation load-balance of a Service or Ingress takes precedence.
-	LoadBalance string `mapstructure:"loadBalance" default:"round_robin" enum:"round_robin, least_conn, p2c, ewma, random" show:"plain"`
+	LoadBalance string `mapstructure:"loadBalance" default:"adaptive" enum:"adaptive, round_robin, least_conn, p2c, ewma, random" show:"plain"`
 
 	// Send requests to the addresses of Services instead of their endpoints (service-upstream).
 	ServiceUpstream bool `mapstructure:"serviceUpstream"`

@@ -18,7 +18,8 @@ func startHeadgate(ctx context.Context, target side) (runningProxy, error) {
 
 // startBareHeadgate starts headgate without request metrics and passive health checks, so that it does no more than plain nginx.
 func startBareHeadgate(ctx context.Context, target side) (runningProxy, error) {
-	return startHeadgateWith(ctx, target, edge.Config{RequestMetrics: edge.Off, ExtraYAML: []string{"upstreams: {eject: false}"}})
+	const withoutLogPhase = "upstreams: {eject: false, loadBalance: round_robin}"
+	return startHeadgateWith(ctx, target, edge.Config{RequestMetrics: edge.Off, ExtraYAML: []string{withoutLogPhase}})
 }
 
 func startHeadgateWith(ctx context.Context, target side, config edge.Config) (runningProxy, error) {

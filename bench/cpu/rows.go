@@ -42,7 +42,7 @@ const latencyRow = "metrics_1"
 const haproxy3Row = "site_haproxy3"
 
 // defaultRows returns the comparisons of `make bench-cpu`. "Static nginx" is plain nginx with headgate's default settings. "Bare" headgate
-// has request metrics and passive health checks turned off.
+// has request metrics and passive health checks turned off, and balances by round_robin.
 func defaultRows(identity *tlsIdentity) []row {
 	oneHost := siteWithOneUpstream(1)
 	oneHostTLS := siteWithOneUpstream(1)
@@ -74,6 +74,10 @@ func defaultRows(identity *tlsIdentity) []row {
 		{
 			key: "instructions_1", title: "1 host, instructions", site: oneHost, base: startStaticNginx, candidate: startHeadgate, load: keepAlive,
 			budget: 1.25, unit: ratioOfInstructions,
+		},
+		{
+			key: "instructions_4", title: "1 host with 4 pods, instructions", site: site{hostCount: 1, upstreamCount: 1, endpointCount: 4},
+			base: startStaticNginx, candidate: startHeadgate, load: keepAlive, budget: 1.25, unit: ratioOfInstructions,
 		},
 		{
 			key: "static_1", title: "1 host, metrics off", site: oneHost, base: startStaticNginx, candidate: startBareHeadgate, load: keepAlive,

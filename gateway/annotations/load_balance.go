@@ -2,13 +2,15 @@ package annotations
 
 import "headgate/gateway/model"
 
-const algorithmValues = `"round_robin" (in turn, by weight), "least_conn" (fewest requests in flight), ` +
+const algorithmValues = `"adaptive" (in turn, but a busy pod gets fewer requests), ` +
+	`"round_robin" (strictly in turn, by weight), "least_conn" (fewest requests in flight), ` +
 	`"p2c" (the less loaded of two random ones), ` +
 	`"ewma" (the faster of two random ones, by response time) or "random"`
 
 func algorithms() []string {
 	return []string{
-		string(model.RoundRobin), string(model.LeastConnections), string(model.PowerOfTwo), string(model.EWMA), string(model.Random),
+		string(model.Adaptive), string(model.RoundRobin), string(model.LeastConnections),
+		string(model.PowerOfTwo), string(model.EWMA), string(model.Random),
 	}
 }
 
@@ -18,7 +20,7 @@ func loadBalance() Annotation {
 		Doc: "The load-balancing algorithm. round_robin and ewma come from ingress-nginx, and headgate adds the others. upstream-hash-by " +
 			"overrides this annotation, and affinity overrides both.",
 		Values:  algorithmValues,
-		Default: "headgate.io/load-balance of the Service, else the setting upstreams.loadBalance (round_robin)",
+		Default: "headgate.io/load-balance of the Service, else the setting upstreams.loadBalance (adaptive)",
 		Example: "ewma",
 		Risk:    Low,
 		Scope:   Paths,
@@ -31,7 +33,7 @@ func serviceLoadBalance() Annotation {
 		Name:    "load-balance",
 		Doc:     "How an endpoint is picked. The annotations load-balance, upstream-hash-by and affinity of an Ingress take precedence.",
 		Values:  algorithmValues,
-		Default: "the setting upstreams.loadBalance (round_robin)",
+		Default: "the setting upstreams.loadBalance (adaptive)",
 		Example: "p2c",
 		Risk:    Low,
 		Scope:   Service,

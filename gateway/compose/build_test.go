@@ -86,7 +86,7 @@ func TestRouteDefaults(t *testing.T) {
 	if diff := cmp.Diff(want, r.Model.Hosts[0].Routes[0]); diff != "" {
 		t.Errorf("route (-want +got):\n%s", diff)
 	}
-	if got := r.Model.Upstreams.Slice()[0]; got.Algorithm != model.RoundRobin || got.Peers[0].Weight != 1 {
+	if got := r.Model.Upstreams.Slice()[0]; got.Algorithm != model.Adaptive || got.Peers[0].Weight != 1 {
 		t.Errorf("upstream %+v", got)
 	}
 }

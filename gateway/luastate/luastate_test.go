@@ -100,7 +100,7 @@ func TestEncodedJSON(t *testing.T) {
 func TestEncodedJSONOfUpstreams(t *testing.T) {
 	upstreams := map[string]*model.Upstream{
 		`{"peers":["10.0.0.1:80","[2001:db8::1]:80"]}`: {
-			Algorithm: model.RoundRobin, Peers: []model.Peer{newTestPeer("10.0.0.1:80", 1), newTestPeer("[2001:db8::1]:80", 1)},
+			Algorithm: model.Adaptive, Peers: []model.Peer{newTestPeer("10.0.0.1:80", 1), newTestPeer("[2001:db8::1]:80", 1)},
 		},
 		// An IPv4-mapped IPv6 address is written as plain IPv4.
 		`{"peers":["10.0.0.1:80"],"weights":[5]}`: {Peers: []model.Peer{newTestPeer("[::ffff:10.0.0.1]:80", 5)}},
@@ -108,7 +108,8 @@ func TestEncodedJSONOfUpstreams(t *testing.T) {
 		`{"peers":[],"draining":["10.0.0.1:80"]}`: {
 			Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 2, Draining: true}},
 		},
-		`{"algorithm":"ewma","peers":[]}`: {Algorithm: "ewma"},
+		`{"algorithm":"round_robin","peers":[]}`: {Algorithm: model.RoundRobin},
+		`{"algorithm":"ewma","peers":[]}`:        {Algorithm: "ewma"},
 		`{"algorithm":"chash","hash":[["variable","request_uri"],["literal","-"],["header","x-user"]],"subset":3,"peers":[]}`: {
 			Algorithm: model.ConsistentHash, Subset: 3,
 			Hash: []model.HashPart{

@@ -7,7 +7,7 @@ import (
 
 // upstream mirrors model.Upstream, which documents the fields. The defaults are those that Lua applies to a missing field.
 type upstream struct {
-	Algorithm     algorithm     `json:"algorithm,omitzero" show:"plain" setting:"load-balance" default:"round_robin"`
+	Algorithm     algorithm     `json:"algorithm,omitzero" show:"plain" setting:"load-balance" default:"adaptive"`
 	Hash          hashInput     `json:"hash,omitzero" show:"hashInput" setting:"upstream-hash-by"`
 	Subset        int           `json:"subset,omitzero" setting:"upstream-hash-by-subset-size"`
 	SameEndpoints bool          `json:"sameEndpoints,omitzero" setting:"compat.ingressNginx.sameEndpoints" default:"false"`
@@ -45,7 +45,8 @@ func encodeUpstream(u *model.Upstream) []byte {
 		Reserve:       u.Reserve,
 		Outside:       u.Outside,
 	}
-	if u.Algorithm != model.RoundRobin {
+	// Release 1.1 rejects the word "adaptive", and takes a missing algorithm for round robin. So a host that goes back can serve this state.
+	if u.Algorithm != model.Adaptive {
 		body.Algorithm = algorithm(u.Algorithm)
 	}
 	for _, part := range u.Hash {

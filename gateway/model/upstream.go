@@ -79,8 +79,9 @@ func (o UpstreamOptions) With(override *UpstreamOptions) UpstreamOptions {
 	return o
 }
 
+// NeedsLogPhase reports whether the proxy must see the end of each request. It must not depend on Peers, or scaling would reload nginx.
 func (u *Upstream) NeedsLogPhase() bool {
-	measuresLoad := u.Algorithm == LeastConnections || u.Algorithm == PowerOfTwo || u.Algorithm == EWMA
+	measuresLoad := u.Algorithm != RoundRobin && u.Algorithm != Random && u.Algorithm != ConsistentHash
 	hasLimits := u.Limits != (Limits{})
 	countsFailures := !u.Ejection.Off
 	return measuresLoad || hasLimits || countsFailures
@@ -89,8 +90,9 @@ func (u *Upstream) NeedsLogPhase() bool {
 // Algorithm is how a peer is picked.
 type Algorithm string
 
-// The algorithms. The zero value means RoundRobin.
+// The algorithms. The zero value means Adaptive.
 const (
+	Adaptive         Algorithm = "adaptive"    // round robin, in which a peer that is behind with its requests gives its turn away
 	RoundRobin       Algorithm = "round_robin" // smooth and weighted
 	LeastConnections Algorithm = "least_conn"  // the fewest requests in flight, relative to the peer's weight
 	PowerOfTwo       Algorithm = "p2c"         // the less loaded of two random peers

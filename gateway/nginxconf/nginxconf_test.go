@@ -303,8 +303,8 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 			m.Upstreams = sorted.Of(&model.Upstream{})
 		}},
 		"a log phase that is kept": {text: true, change: func(_ *model.Model, l *Layout) { l.KeepLogPhase = true }},
-		"an upstream without ejection": {change: func(m *model.Model, _ *Layout) {
-			m.Upstreams = sorted.Of(&model.Upstream{Ejection: model.Ejection{Off: true}})
+		"round robin without ejection": {change: func(m *model.Model, _ *Layout) {
+			m.Upstreams = sorted.Of(&model.Upstream{Algorithm: model.RoundRobin, Ejection: model.Ejection{Off: true}})
 		}},
 		"request metrics": {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.RequestMetrics = true }},
 		"HSTS": { // HSTS applies only to HTTPS, so this case must change the listener too
@@ -337,6 +337,9 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 // default settings does, in order to eject failing endpoints. If the running nginx has that code (KeepLogPhase), its old routes may need it
 // too.
 func TestLogPhase(t *testing.T) {
+	withoutEjection := func(algorithm model.Algorithm, peers int) sorted.List[*model.Upstream] {
+		return sorted.Of(&model.Upstream{Algorithm: algorithm, Ejection: model.Ejection{Off: true}, Peers: make([]model.Peer, peers)})
+	}
 	for name, c := range map[string]struct {
 		upstreams    sorted.List[*model.Upstream]
 		keepLogPhase bool
@@ -345,6 +348,11 @@ func TestLogPhase(t *testing.T) {
 		"nobody needs it":          {want: false},
 		"the running nginx has it": {keepLogPhase: true, want: true},
 		"an upstream needs it":     {upstreams: sorted.Of(&model.Upstream{}), want: true},
+		"round robin does not":     {upstreams: withoutEjection(model.RoundRobin, 2), want: false},
+		// Scaling a Service must not reload nginx.
+		"adaptive does without pods":  {upstreams: withoutEjection(model.Adaptive, 0), want: true},
+		"adaptive does with one pod":  {upstreams: withoutEjection(model.Adaptive, 1), want: true},
+		"adaptive does with two pods": {upstreams: withoutEjection(model.Adaptive, 2), want: true},
 	} {
 		m := &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}, Upstreams: c.upstreams}
 		l := testLayout()

@@ -273,7 +273,7 @@ func TestUpstreamDefaults(t *testing.T) {
 	// The retry budget and the settings for ejecting failing endpoints stay zero while they have their built-in values. That keeps the state
 	// that is pushed to nginx small.
 	wantDefaults := compose.Defaults{
-		Algorithm: model.RoundRobin,
+		Algorithm: model.Adaptive,
 		Timeouts:  model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Minute}, Retry: model.Retry{Tries: 3},
 	}
 	if diff := cmp.Diff(wantDefaults, routing.BuildOptions(c).Defaults); diff != "" {

@@ -470,7 +470,7 @@ func fakeUpstream(service string, lastOctet int64) *model.Upstream {
 		address = netip.MustParseAddrPort(fmt.Sprintf("10.0.0.%d:80", lastOctet))
 	}
 	return &model.Upstream{
-		ID: model.UpstreamID("ns/" + service + "/80"), Ejection: model.Ejection{Off: true},
+		ID: model.UpstreamID("ns/" + service + "/80"), Algorithm: model.RoundRobin, Ejection: model.Ejection{Off: true},
 		Peers: []model.Peer{{Address: address, Weight: 1}},
 	}
 }

@@ -214,7 +214,7 @@ func dumpUpstream(w io.Writer, u *model.Upstream) {
 	fmt.Fprintf(w, "upstream %s", u.ID)
 	shown := *u
 	shown.ID, shown.Peers, shown.Check = "", nil, nil // The dump shows these fields elsewhere.
-	if shown.Algorithm == model.RoundRobin {          // the default
+	if shown.Algorithm == model.Adaptive {            // the default
 		shown.Algorithm = ""
 	}
 	if shown.Cookie != nil {

@@ -4,6 +4,7 @@ local bit = require "bit"
 local ffi = require "ffi"
 
 local new_array = require "headgate.ffi.array"
+local random = require "headgate.ffi.random"
 
 local _M = {}
 
@@ -54,6 +55,13 @@ function _M.new(key, reference, crypto)
         return sign
     end
     return function(text) return reference(key, tostring(text)) end
+end
+
+--- Like new(), with a random key that all workers share and that survives reloads. The first caller stores it in `dict` under `name`.
+function _M.with_shared_key(dict, name, reference)
+    local new_key = random.bytes(32)
+    dict:safe_add(name, new_key)
+    return _M.new(dict:get(name) or new_key, reference)
 end
 
 return _M

@@ -5,7 +5,6 @@ local filter_counters = require "headgate.telemetry.filter_counters"
 local forwarding = require "headgate.http.forwarding"
 local hmac = require "headgate.ffi.hmac"
 local in_flight = require "headgate.pdk.in_flight"
-local random = require "headgate.ffi.random"
 local request = require "headgate.pdk.request"
 local store = require "headgate.shared.store"
 local verdicts = require "headgate.telemetry.verdicts"
@@ -14,10 +13,7 @@ local _M = {}
 
 --- Create an HMAC function whose key all workers share. The key survives reloads, because filters use the results as shared cache keys.
 local function new_signer(ngx)
-    local meta = ngx.shared.headgate_meta
-    local new_key = random.bytes(32)
-    meta:safe_add("auth key", new_key) -- the first worker to get here chooses the key
-    return hmac.new(meta:get("auth key") or new_key, ngx.hmac_sha1)
+    return hmac.with_shared_key(ngx.shared.headgate_meta, "auth key", ngx.hmac_sha1)
 end
 
 function _M.new_stores(ngx, counters)

@@ -224,10 +224,13 @@ function _M.new(context, deps)
             set_request_id()
         end
         local is_upgrade = not lacks_upgrade and (get("headgate_upgrade") or "") ~= ""
-        if not is_upgrade then
+        if is_upgrade then
+            upstream.runtime.serves_upgrades = true
+            if metrics and not handover.upstream() then -- a restarted request was counted at its first dispatch
+                metrics:track_upgrade()
+            end
+        else
             skip_upgrade_maps()
-        elseif metrics and not handover.upstream() then -- a restarted request was counted at its first dispatch
-            metrics:track_upgrade()
         end
         local must_close = must_close_connection(upstream.runtime)
         if must_close then

@@ -50,6 +50,9 @@ function _M.new(context)
             set("headgate_policy", backend_settings)
             upstream.runtime.policies = true -- tells the balancer that it must read $headgate_policy for this upstream
         end
+        if route.pool and find(route.pool, "grpc", 1, true) then
+            upstream.runtime.serves_grpc = true
+        end
         if route.cookiePath then
             var.headgate_cookie_path = route.cookiePath
         end

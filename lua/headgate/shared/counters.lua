@@ -20,20 +20,14 @@
 --   extension mapping  for each counter, a free-form record | banks 1 to 8
 local ffi = require "ffi"
 
+local mapping = require "headgate.shared.mapping"
 local overflow_counters = require "headgate.shared.overflow_counters"
 
-local C, cast, tonumber, type = ffi.C, ffi.cast, tonumber, type
+local cast, type = ffi.cast, type
 
 local _M = {}
 local mt = { __index = _M }
 
-pcall(ffi.cdef, [[
-void *mmap(void *addr, size_t length, int prot, int flags, int fd, long offset);
-]])
-
--- Flags for mmap, from Linux's sys/mman.h.
-local PROT_READ_WRITE = 3
-local MAP_SHARED_ANONYMOUS_NORESERVE = 0x4021
 -- Nine banks are enough for 256 workers and eight older generations that are still draining after reloads.
 local SLOTS_PER_BANK = 256
 local BANKS = 9
@@ -70,22 +64,6 @@ local MAX_REUSE_CANDIDATES = 64
 -- The TTL of the keys that act as locks while a worker clears a dead worker's slot or reuses an expired counter.
 local LOCK_SECONDS = 10
 
-local function find_or_create_mapping(lossless_dict, address_key, bytes)
-    local address = lossless_dict:get(address_key)
-    if not address then
-        local mapping = C.mmap(nil, bytes, PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE, -1, 0)
-        address = tonumber(cast("intptr_t", mapping))
-        if address == -1 then
-            return nil, "mmap of " .. bytes .. " bytes: errno " .. ffi.errno()
-        end
-        local ok, err = lossless_dict:safe_set(address_key, address)
-        if not ok then
-            return nil, err
-        end
-    end
-    return cast("char *", cast("intptr_t", address))
-end
-
 --- Map the counters' memory. Call this in nginx's master process. Physical memory is only used once it is written: 1 KiB per counter.
 -- @tparam table deps
 --   dict           the shared dict for endpoint state, which maps keys to counters. It may lose entries when it is full.
@@ -94,12 +72,12 @@ end
 --   random         math.random
 -- @return the counters, or nil and an error message
 function _M.open(deps)
-    local base, err = find_or_create_mapping(deps.lossless_dict, BASE_ADDRESS_KEY, BASE_BYTES)
+    local base, err = mapping.find_or_create(deps.lossless_dict, BASE_ADDRESS_KEY, BASE_BYTES)
     if not base then
         return nil, err
     end
     local extension
-    extension, err = find_or_create_mapping(deps.lossless_dict, EXTENSION_ADDRESS_KEY, EXTENSION_BYTES)
+    extension, err = mapping.find_or_create(deps.lossless_dict, EXTENSION_ADDRESS_KEY, EXTENSION_BYTES)
     if not extension then
         return nil, err
     end

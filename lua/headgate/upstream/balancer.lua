@@ -84,11 +84,14 @@ function _M.new(deps)
     -- The cache stays small, because policies come only from pushed routes, and most routes share them.
     local policies = { [""] = DEFAULT_POLICY }
     -- The context that the algorithms' pick() reads: `any` allows blocked peers, `tried` is the set of addresses to avoid, `key` is
-    -- the text to hash, and `cluster` restricts the choice to one cluster. The session affinity sets the last two.
+    -- the text to hash, and `cluster` restricts the choice to one cluster. The session affinity sets those two.
+    -- `adapts` allows the algorithm "adaptive" to depart from round robin.
     -- One table serves all requests, because the phase cannot yield. It has all fields from the start, or each request would resize it.
-    local ctx = { any = false, tried = false, key = false, cluster = false }
+    local ctx = { any = false, tried = false, key = false, cluster = false, adapts = false }
     -- The pool that the current request has borrowed for a Windows login, if any. Like ctx, it serves all requests.
     local loan
+    -- Whether the current request counts towards its peer's backlog (backlog.lua).
+    local adds_to_backlog
 
     local function policy_of(runtime)
         if not runtime.policies then -- The router sets this flag when it first sends a request with a policy to this upstream.
@@ -115,6 +118,9 @@ function _M.new(deps)
             end
             ngx.log(ngx.ERR, "endpoint ", peer.address, " of ", routed_upstream(), ": ", err)
             return
+        end
+        if peer.cell_index and adds_to_backlog then
+            runtime.registry.backlog.add_request(peer.cell_index)
         end
         if loan then
             loan.address = peer.address
@@ -383,8 +389,10 @@ function _M.new(deps)
     return function()
         -- If this handler returns without a peer, nginx uses the pool's local fallback server, which responds with 503.
         local id = routed_upstream()
+        local is_subrequest = false
         if not id and deps.claim then -- the response cache hides the upstream's ID until a lookup has missed
             id = deps.claim()
+            is_subrequest = not routed_upstream() -- claim() hands the upstream back only to the client's own request
         end
         id = id or ""
         -- If the upstream was deleted after the request was routed, last() still returns its final version.
@@ -392,6 +400,11 @@ function _M.new(deps)
         if not upstream or upstream.count == 0 then
             return
         end
+        -- A background update of the cache is a subrequest, and has no log phase to report its end. A WebSocket is usually idle, and lasts
+        -- much longer than a backlog. So both take plain turns.
+        local is_upgrade = upstream.runtime.serves_upgrades and (get("headgate_upgrade") or "") ~= ""
+        adds_to_backlog = not is_subrequest and not is_upgrade
+        ctx.adapts = adds_to_backlog
         if logins.used then
             loan = logins.begin_try()
             if loan == false then

@@ -1,4 +1,5 @@
 --- Turns the configuration that the daemon pushes into upstreams.
+local adaptive = require "headgate.upstream.algorithm.adaptive"
 local affinity = require "headgate.upstream.affinity"
 local chash = require "headgate.upstream.algorithm.chash"
 local clusters = require "headgate.upstream.clusters"
@@ -14,13 +15,14 @@ local _M = {}
 -- An algorithm's new(peers, previous, options) returns a "picker" for a list of peers. picker:pick(ctx) chooses one of them for a try.
 -- `ctx` has the constraints of that try, such as the addresses that have already failed.
 local ALGORITHMS = {
-    chash = chash, ewma = ewma, least_conn = least_conn, p2c = p2c, random = random,
+    adaptive = adaptive, chash = chash, ewma = ewma, least_conn = least_conn, p2c = p2c, random = random,
     round_robin = round_robin,
 }
 
-local function algorithm_options(deps, config)
+local function algorithm_options(deps, config, id)
     return {
         random = deps.random, now = deps.now, load = deps.peers.load,
+        backlog = deps.peers.backlog, upstream_id = id,
         subset = config.subset, -- for consistent hashing: the number of peers over which the requests with one key are spread
         hash = deps.crc32,
         ketama = config.sameEndpoints, -- for consistent hashing: true to map keys to the same peers as ingress-nginx
@@ -33,7 +35,7 @@ end
 
 -- A typical upstream has four fields, and a fifth would double the size of its Lua table. So the default algorithm is not stored in each
 -- upstream, but inherited from a metatable. For the same reason, the builder sets optional fields only if they are needed.
-local DEFAULT_KIND = "round_robin"
+local DEFAULT_KIND = "adaptive"
 local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 
 --- Return the function that builds an upstream from its pushed configuration. Its arguments are the configuration, the upstream's ID,
@@ -71,7 +73,7 @@ function _M.new(deps)
             return nil, "unknown algorithm " .. kind
         end
         local runtime = deps.peers:runtime(id, config)
-        local opts = algorithm_options(deps, config)
+        local opts = algorithm_options(deps, config, id)
         -- A new picker takes over the state of the previous version's picker, such as its place in the round robin. It cannot if the
         -- algorithm has changed, or if the previous version spanned several clusters.
         local can_take_over_state = previous and previous.kind == kind and not previous.clusters

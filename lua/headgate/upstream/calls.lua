@@ -85,6 +85,9 @@ function _M.server(deps)
         if not pool_name then
             return ngx.exit(503)
         end
+        if protocol == "h2" then
+            upstream.runtime.serves_grpc = true
+        end
         ngx.req.clear_header("X-Headgate-Call")
         handover.set_upstream(upstream_id)
         ngx.var.hg_pool = pool_name

@@ -34,6 +34,8 @@ local SWEPT_PER_YIELD = 1000
 
 local ALL_KEYS = 0
 local TICKET_PATTERN = "^" .. TICKET_PREFIX
+local LOWEST_ERROR_STATUS = 400
+local GRPC_OK = "0"
 
 local function noop() end
 local function single_worker() return 1 end
@@ -48,6 +50,7 @@ local function run_only_when_called(cleanup) return cleanup end
 --   log            function(...) writes to the error log
 --   semaphore      ngx.semaphore
 -- These dependencies are optional:
+--   backlog        estimates how far each peer is behind (backlog.lua); without it, "adaptive" is plain round robin
 --   workers        ngx.worker.count
 --   get            reads an nginx variable
 --   client_closed  function() reports whether the current client has disconnected
@@ -61,6 +64,7 @@ function _M.new(deps)
     local self = {
         dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random, log = deps.log,
         semaphore = deps.semaphore, is_body_unsent = deps.is_body_unsent, on_cut_upload = deps.on_cut_upload,
+        backlog = deps.backlog,
         runtimes = {}, -- by upstream ID
         any_counted = false, -- tells the router that some upstream counts its requests in flight; set by runtime/members.lua
         renewed_at = deps.now(), -- when sweep() last renewed the shared counters
@@ -162,6 +166,17 @@ function _M:apply_events()
     end
 end
 
+--- A gRPC call fails with the HTTP status 200. Its own status is a trailer, or a header if the response has no body.
+local function is_error_response(runtime, status, get)
+    if status >= LOWEST_ERROR_STATUS or status == NO_HTTP then
+        return true
+    elseif not runtime.serves_grpc then
+        return false
+    end
+    local grpc_status = get("upstream_trailer_grpc_status") or get("upstream_http_grpc_status")
+    return grpc_status ~= nil and grpc_status ~= GRPC_OK
+end
+
 function _M:finished(id, status, get)
     -- Another worker may have seen the peer fail while this request was in flight. counters:events() is the number of published events, so
     -- a different number means that there are unread ones.
@@ -171,6 +186,9 @@ function _M:finished(id, status, get)
     local runtime = self.runtimes[id]
     if not runtime then
         return
+    end
+    if self.backlog then
+        self.backlog.complete_request(is_error_response(runtime, status, get))
     end
     if runtime.examines_all_requests or status >= runtime.min_examined_status or status == NO_HTTP then
         requests.finish(runtime, status, get)

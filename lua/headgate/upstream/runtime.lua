@@ -8,6 +8,8 @@
 --   blocked        the peer must not be picked, because it is ejected, down or full
 --   share          during slow start, the fraction of its normal traffic that the peer gets
 --
+-- The algorithm "adaptive" adds cell_index, the peer's place in the shared memory of backlog.lua.
+--
 -- These fields of a peer say why it is blocked or in slow start:
 --   slow_start_at  when its slow start began
 --   ejected_until  when its ejection ends; nil if it is not ejected
@@ -41,7 +43,7 @@ local peer_mt = { __index = {
     own_in_flight = 0, -- this worker's requests in flight to the peer
     weight = 1,
     gone = false, -- the peer was removed from the upstream
-    down = false, full = false,
+    blocked = false, down = false, full = false,
     watched = false, -- this worker reports the peer's successful requests to the other workers; see set_watched
 } }
 -- All upstreams without concurrency limits share this instance, which admits every request.
@@ -71,6 +73,8 @@ runtime.watched_peer_count = 0
 runtime.examines_all_requests = false
 runtime.min_examined_status = CLIENT_CLOSED
 runtime.policies = false -- whether a route with its own timeouts or retries uses this upstream, so that the balancer must look them up
+runtime.serves_upgrades = false -- whether a WebSocket has used this upstream, so that the balancer must look for an upgrade
+runtime.serves_grpc = false -- whether a gRPC route has used this upstream, so that the log phase must look for a call's status
 -- Whether the draining peers are a backup that takes over when no ready peer is available.
 runtime.draining_is_backup = false
 -- The retry budget, which limits the retries of all requests together. It is created at the first retry, and is false until then.
@@ -117,7 +121,7 @@ function _M.peers_by_address(self)
 end
 
 function _M.peer(address)
-    return setmetatable({ address = address, blocked = false }, peer_mt)
+    return setmetatable({ address = address, cell_index = false }, peer_mt)
 end
 
 local set, key_of = _M.set, _M.key_of

@@ -1,5 +1,6 @@
 --- Fixtures for testing the runtime state of backend endpoints ("peers"): a fake clock, shared dicts with TTLs,
 -- and simulated nginx workers that share memory.
+local backlog = require "headgate.upstream.backlog"
 local shared_counters = require "headgate.shared.counters"
 local peers = require "headgate.upstream.peers"
 
@@ -114,6 +115,15 @@ local function semaphores(proxy)
     }
 end
 
+local function three_byte_hash(text)
+    local hash = 0
+    for i = 1, #text do
+        hash = (hash * 31 + text:byte(i)) % 2 ^ 24
+    end
+    return string.char(hash % 256, math.floor(hash / 256) % 256, math.floor(hash / 65536) % 256)
+end
+
+--- A test sets proxy.request_key to say which request is the current one.
 function _M.worker(proxy, options)
     options = options or {}
     proxy.workers = proxy.workers + 1
@@ -126,6 +136,9 @@ function _M.worker(proxy, options)
     local worker = peers.new({
         dict = proxy.dict, counters = counters, now = proxy.clock.now,
         random = function() return 0 end, semaphore = semaphores(proxy),
+        backlog = assert(backlog.open({
+            lossless_dict = proxy.lossless_dict, keyed_hash = three_byte_hash, request_key = function() return proxy.request_key or 1 end,
+        })),
         get = options.get, lacks_ports = options.lacks_ports, client_closed = options.client_closed, refresh = options.refresh,
         log = function(...) proxy.logged[#proxy.logged + 1] = table.concat({ ... }) end,
     })

@@ -207,6 +207,44 @@ describe("least_conn", function()
         assert.same({ a = 30, b = 10 }, count)
     end)
 
+    --- Return how many of 800 picks go to the first peer, which is idle, while the others are busy. Its failures become known `delay`
+    -- picks later. The balancer is rebuilt now and then.
+    local function picks_of_idle_peer(list, failed, delay)
+        for i, peer in ipairs(list) do
+            peer.load = i == 1 and 0 or 100
+        end
+        local balancer, count, picked = nil, 0, {}
+        for i = 1, 800 do
+            if i % 10 == 1 then
+                balancer = least_conn.new(list, balancer, crowd.options())
+            end
+            picked[i] = balancer:pick({})
+            count = count + (picked[i] == list[1] and 1 or 0)
+            if picked[i - delay] == list[1] then
+                balancer:observe(list[1], 0, failed)
+            end
+        end
+        return count
+    end
+
+    it("gives a peer that fails at once no more than its share", function()
+        assert.equal(800, picks_of_idle_peer(crowd.pods(8), false, 0))
+        assert.equal(100, picks_of_idle_peer(crowd.pods(8), true, 0))
+        assert.is_true(picks_of_idle_peer(crowd.pods(8), true, 3) <= 100 * 1.05)
+        assert.equal(200, picks_of_idle_peer(peers({ { "a", 1 }, { "b", 3 } }), true, 0))
+        assert.is_true(picks_of_idle_peer(peers({ { "a", 3 }, { "b", 1 } }), true, 0) <= 600)
+    end)
+
+    it("picks a resting peer if no other is left, and soon returns to it once it has recovered", function()
+        local list = peers({ "a", "b" })
+        local balancer = least_conn.new(list, nil, crowd.options())
+        for _ = 1, 1000 do
+            balancer:observe(list[1], 0, true)
+        end
+        assert.equal("a", picks(balancer, 1, { tried = { b = true } }))
+        assert.is_true(counts(balancer, 40).a >= 10)
+    end)
+
     it("finds the idle peers among 1,000", function()
         local list = crowd.pods(1000)
         for i, peer in ipairs(list) do

@@ -54,6 +54,7 @@ describe("balancer", function()
     --   ctx       ngx.ctx; pass the same table for all tries of one request
     --   reused    whether the last try reused a keepalive connection; nil simulates an nginx build that does not reveal this
     --   no_spare  true simulates an nginx build that adds no spare try after a dropped try
+    --   cache     "miss" for a request that has missed the response cache, or "update" for a background update of that cache
     --   bad_peer  true makes nginx reject the picked peer in set_current_peer()
     -- Return what the balancer has done: peer, more (the further tries granted), timeouts, exit, logged, and the variables in var.
     local function run_phase(upstream, request)
@@ -86,9 +87,13 @@ describe("balancer", function()
             upstream.runtime.policies = true -- without this flag, the balancer does not read $headgate_policy
         end
         local handover = fixture.handover()
-        handover.set_upstream("u")
+        local function claim()
+            handover.set_upstream(request.cache == "miss" and "u" or nil)
+            return "u"
+        end
+        handover.set_upstream(not request.cache and "u" or nil)
         local phase = balancer.new({
-            get = function(name) return calls.var[name] end, handover = handover,
+            get = function(name) return calls.var[name] end, handover = handover, claim = claim,
             ngx = {
                 var = calls.var, ctx = request.ctx or {},
                 log = function() calls.logged = true end, ERR = 1,
@@ -121,15 +126,29 @@ describe("balancer", function()
         local upstream = build({ peers = { "a:1", "b:1" }, draining = { "c:1" } }, "abc")
         assert.equal(3, upstream.count)
         assert.equal("00_http", upstream.pool)
-        assert.equal("round_robin", upstream.kind)
+        assert.equal("adaptive", upstream.kind)
         assert.is_nil(upstream.affinity)
         assert.equal(0, build({}, "x").count)
         assert.is_nil(build({ algorithm = "magic", peers = {} }, "x"))
-        for _, kind in ipairs({ "least_conn", "p2c", "ewma", "random", "chash" }) do
+        for _, kind in ipairs({ "round_robin", "least_conn", "p2c", "ewma", "random", "chash" }) do
             local rebuilt = build({ algorithm = kind, peers = { "a:1" } }, "x", upstream)
             assert.equal(kind, rebuilt.kind)
             assert.equal("a:1", pick(rebuilt))
         end
+    end)
+
+    it("adds each try to its peer's backlog, except those of a background update, which has no log phase", function()
+        local upstream = build({ peers = { "a:1", "b:1" } }, "u")
+        local function total_backlog()
+            local cells, ready = peers.backlog.cells, upstream.runtime.ready
+            return cells[ready[1].cell_index].backlog + cells[ready[2].cell_index].backlog
+        end
+        assert.is_string(run_phase(upstream, { cache = "update" }).peer)
+        assert.equal(0, total_backlog())
+        run_phase(upstream, { cache = "miss" })
+        assert.equal(1, total_backlog())
+        run_phase(upstream, { failed = "failed", addr = "a:1 : ", sent = "0 : " })
+        assert.equal(2, total_backlog())
     end)
 
     it("continues the round robin after a rebuild", function()

@@ -496,7 +496,7 @@ func testRetries(t *testing.T, g *gateway) {
 
 func testServiceAlgorithms(t *testing.T, g *gateway) {
 	reloadsBefore := g.resetManifests()
-	for _, algorithm := range []string{"least_conn", "p2c", "ewma", "random", "round_robin"} {
+	for _, algorithm := range []string{"least_conn", "p2c", "ewma", "random", "round_robin", "adaptive"} {
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc"),
 			g.serviceWithPods("svc", fmt.Sprintf(`, annotations: {headgate.io/load-balance: %q}`, algorithm), "pod1", "pod2")))
 		seen := map[string]int{}

@@ -134,3 +134,49 @@ func TestTheFirstReloadOfANewDaemonLosesNoRequest(t *testing.T) {
 		t.Errorf("%d of %d requests failed, first %s", result.Failed, result.Requests, result.FirstFailure)
 	}
 }
+
+// The old workers of one release read the upstreams that the other has pushed, and the new workers those of the old daemon. With
+// HEADGATE_TEST_FIRST_HOST, this is an upgrade, the way back, and a second upgrade, which finds the shared memory of the first.
+func TestBalancingSurvivesChangesOfTheRelease(t *testing.T) {
+	t.Parallel()
+	_, port, _ := net.SplitHostPort(product.FreeAddress(t))
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", ":"+port)
+	product.Must(t, err)
+	// The delay keeps requests open at every reload.
+	pods := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(30 * time.Millisecond) })}
+	go func() { _ = pods.Serve(listener) }()
+	t.Cleanup(func() { _ = pods.Close() })
+	addresses := []string{"127.0.0.11:" + port, "127.0.0.12:" + port, "127.0.0.13:" + port}
+	hostnames := []string{"default", "strict", "least", "sticky"}
+	manifests := []string{product.Class("headgate"), product.Service{Name: "web", Namespace: "shop"}.At(addresses...)}
+	annotations := []string{"proxy-read-timeout: '60'", "load-balance: round_robin", "load-balance: least_conn", "affinity: cookie"}
+	for i, annotation := range annotations {
+		manifests = append(manifests, fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
+ metadata: {name: %[1]s, namespace: shop, annotations: {nginx.ingress.kubernetes.io/%[2]s}},
+ spec: {ingressClassName: headgate, rules: [{host: %[1]s, http: {paths: [{path: /, pathType: Prefix,
+ backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, hostnames[i], annotation))
+	}
+	g := product.NewGateway(t, "")
+	g.Write("all.yaml", manifests...)
+	earlier := cmp.Or(os.Getenv("HEADGATE_TEST_FIRST_HOST"), product.Binary())
+	g.Binary = earlier
+	g.Start()
+	master := g.Settle(t).Proxy.MasterPID
+	clients := load.StartClients(t.Context(), load.Config{
+		Address: g.HTTP, Rate: 400, Workers: 16, URL: func(n int64) string { return "http://" + hostnames[n%4] },
+	})
+	for i, binary := range []string{product.Binary(), earlier, product.Binary()} {
+		product.Must(t, clients.Await(200, product.WaitTimeout))
+		g.Kill()
+		g.Binary = binary
+		g.Configure(fmt.Sprintf("clientBodyTimeout: %ds", 41+i)) // forces a reload even between two daemons of one release
+		g.Start()
+		if now := g.Settle(t).Proxy.MasterPID; now != master {
+			t.Fatalf("want a reload of the master %d; the master is now %d", master, now)
+		}
+	}
+	product.Must(t, clients.Await(200, product.WaitTimeout))
+	if result := clients.Stop(); result.Failed > 0 {
+		t.Errorf("%d of %d requests failed, first %s", result.Failed, result.Requests, result.FirstFailure)
+	}
+}

@@ -47,15 +47,21 @@ func TestMain(m *testing.M) {
 	product.Main(m, &headgate)
 }
 
+// The rows are cases of the benchmark. Only with several pods does the balancer have a choice to make.
 func TestAPlainRequestDoesNotGrow(t *testing.T) {
 	netns.Require(t)
+	bench := filepath.Join(t.TempDir(), "bench-cpu")
+	product.Must(t, product.GoBuild(bench, "headgate/bench/cpu"))
+	t.Run("one pod", func(t *testing.T) { checkInstructions(t, bench, "instructions_1") })
+	t.Run("four pods", func(t *testing.T) { checkInstructions(t, bench, "instructions_4") })
+}
+
+func checkInstructions(t *testing.T, bench, row string) {
 	build := describeNginxBuild(t)
 	factor, known := buildFactors[build]
 	limit := min(baselineRatio*allowedGrowth, budget) * factor
-	bench := filepath.Join(t.TempDir(), "bench-cpu")
-	product.Must(t, product.GoBuild(bench, "headgate/bench/cpu"))
 	for range maxRuns {
-		c := countInstructions(t, bench)
+		c := countInstructions(t, bench, row)
 		t.Logf("%s: headgate takes %.0f instructions, static nginx %.0f; the ratio is %.3f", build, c.Candidate, c.Base, c.Ratio)
 		if !known { // skip only after the first run, so that the log shows the ratio to record
 			t.Skipf("no ratio is recorded for %q; add it to buildFactors", build)
@@ -65,7 +71,7 @@ func TestAPlainRequestDoesNotGrow(t *testing.T) {
 		}
 	}
 	t.Errorf("the ratio is above %.3f in each of %d starts; "+
-		"bin/bench-cpu -only instructions_1 -keep FOLDER writes profiles for callgrind_annotate", limit, maxRuns)
+		"bin/bench-cpu -only %s -keep FOLDER writes profiles for callgrind_annotate", limit, maxRuns, row)
 }
 
 func describeNginxBuild(t *testing.T) string {
@@ -85,9 +91,8 @@ func describeNginxBuild(t *testing.T) string {
 // counts holds the instructions per request of the static nginx (Base) and of headgate (Candidate).
 type counts struct{ Base, Candidate, Ratio float64 }
 
-func countInstructions(t *testing.T, bench string) counts {
+func countInstructions(t *testing.T, bench, row string) counts {
 	t.Helper()
-	const row = "instructions_1" // the benchmark's case that counts instructions with one configured host
 	out := run(t, bench, "-only", row, "-starts", "1", "-headgate", headgate, "-nginx", product.Proxy())
 	_, resultJSON, _ := bytes.Cut(out, []byte("RESULT "))
 	var result struct{ Instructions map[string]counts }

@@ -102,7 +102,7 @@ func (o *Options) RedirectStatusOrDefault() int {
 // Defaults are the configured settings for upstreams and routes whose objects do not override them. The zero value gives the defaults
 // of ingress-nginx, and the model's own defaults for ejection and retry budgets.
 type Defaults struct {
-	// Algorithm is "" for round robin. ConsistentHash cannot be the default.
+	// Algorithm is "" for Adaptive. ConsistentHash cannot be the default.
 	Algorithm   model.Algorithm   `json:"Algorithm"`
 	Ejection    model.Ejection    `json:"Ejection"`
 	RetryBudget model.RetryBudget `json:"Budget"`
@@ -137,7 +137,7 @@ func (d Defaults) withFallbacks(p model.Profile) Defaults {
 	}
 	d.Retry.NonIdempotent = p.RetryNonIdempotent
 	if d.Algorithm == "" {
-		d.Algorithm = model.RoundRobin
+		d.Algorithm = model.Adaptive
 	}
 	return d
 }

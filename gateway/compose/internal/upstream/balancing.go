@@ -39,6 +39,11 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	if cookie := merged.template.Cookie; cookie != nil && cookie.Persistent && service != nil {
 		cookie.Key = cookieKey(&service.Meta)
 	}
+	// A session outlasts a pod's momentary backlog, so new sessions are spread evenly.
+	hasSessions := merged.template.Cookie != nil || merged.template.ClientIP > 0
+	if hasSessions && merged.template.Algorithm == model.Adaptive {
+		merged.template.Algorithm = model.RoundRobin
+	}
 	// During a migration, headgate and ingress-nginx may serve side by side. With the option IngressNginxHashing, both send a client to the
 	// same endpoint. That works for cookies, and for a hash that selects one endpoint.
 	//

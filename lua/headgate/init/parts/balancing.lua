@@ -11,6 +11,7 @@ require "resty.core.hash" -- for crc32()
 local saved = require "headgate.init.parts.saved"
 local system_authorities = require "headgate.upstream.policy.system_authorities"
 local tls_settings = require "headgate.upstream.policy.tls"
+local backlog = require "headgate.upstream.backlog"
 local builder = require "headgate.upstream.builder"
 local bodies = require "headgate.route.bodies"
 local cache = require "headgate.upstream.cached"
@@ -21,6 +22,7 @@ local core = require "headgate.init.parts.core"
 local cut_uploads = require "headgate.upstream.cut_uploads"
 local filter_counters = require "headgate.telemetry.filter_counters"
 local hang_detector = require "headgate.upstream.hang_detector"
+local hmac = require "headgate.ffi.hmac"
 local idle_connections = require "headgate.upstream.idle_connections"
 local open_requests = require "headgate.upstream.open_requests"
 local peers = require "headgate.upstream.peers"
@@ -60,6 +62,12 @@ local function report_port_error(id)
     core.meta:safe_set("source port error upstream", id)
 end
 
+-- Only the log phase reports the end of a request. Without it, every peer's backlog would only grow.
+local peer_backlog = config.log_phase and assert(backlog.open({
+    lossless_dict = core.meta, request_key = current_request_key,
+    keyed_hash = hmac.with_shared_key(core.meta, "backlog key", ngx.hmac_sha1),
+})) or nil
+
 -- These two and peer_registry need each other, so they are declared here and created after the registry.
 local hung_peer_detector, upstreams
 local upload_judge = cut_uploads.new({
@@ -68,7 +76,7 @@ local upload_judge = cut_uploads.new({
 })
 local peer_registry = peers.new({
     dict = ngx.shared.headgate_peers, counters = counters, now = monotonic_now, random = math.random,
-    semaphore = semaphore, log = log_notice,
+    semaphore = semaphore, log = log_notice, backlog = peer_backlog,
     workers = ngx.worker.count, get = get_variable, client_closed = connection.closed,
     defer = core.cleanups.defer, is_body_unsent = upload_judge.is_body_unsent, on_cut_upload = upload_judge.examine,
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),

@@ -1,7 +1,12 @@
 --- The load-balancing algorithm "least_conn". It picks the peer (endpoint) with the fewest requests in flight relative to its weight.
 -- Ties are broken by round robin. Otherwise the first peer would get all requests of a quiet upstream.
+--
+-- A peer that fails at once is always idle, and would get most requests. So after each failure it "rests" for the picks that the other
+-- peers would get in one round. A peer that always fails then gets no more than its share.
 local eligible = require "headgate.upstream.algorithm.eligible"
 local weighted_random = require "headgate.upstream.algorithm.random"
+
+local ceil, max, min = math.ceil, math.max, math.min
 
 local _M = {}
 local mt = { __index = _M }
@@ -9,11 +14,17 @@ local mt = { __index = _M }
 -- Scanning 10,000 peers would dominate the cost of a request. So a pick normally scans only a window of this many peers,
 -- which begins where the previous window ended.
 local WINDOW_SIZE = 128
+-- This is added to the score of a resting peer, which is therefore picked only if no other peer can be.
+local RESTING_SCORE = 1e6
+-- The rests of concurrent failures add up, but only to this many, so that a peer that has recovered soon gets requests again.
+local MAX_RESTS = 16
 
 function _M.new(peers, previous, options)
     local self = {
         peers = peers, in_flight = options.load,
-        weights_differ = false,
+        weights_differ = false, total_weight = 0,
+        picks = previous and previous.picks or 0, -- the clock by which peers rest
+        rests_until = {}, -- the last pick that a peer sits out, by address
         balances = {}, -- each peer's accumulated weight in the round robin, by address
         scores = {}, -- a scratch list for pick_weighted()
     }
@@ -21,6 +32,8 @@ function _M.new(peers, previous, options)
     for _, peer in ipairs(peers) do
         self.weights_differ = self.weights_differ or peer.weight ~= peers[1].weight
         self.balances[peer.address] = previous_balances[peer.address] or 0
+        self.total_weight = self.total_weight + peer.weight
+        self.rests_until[peer.address] = previous and previous.rests_until[peer.address]
     end
     self.random_picker = weighted_random.new(peers, nil, options)
     -- The next scan begins after this index. It starts at random, so that the workers do not all begin with the same peer.
@@ -39,7 +52,8 @@ local function load_score(self, peer, ctx)
         load = (load + 1) / peer.share - 1
         self.saw_slow_start = true
     end
-    return load / peer.weight
+    local is_resting = self.picks <= (self.rests_until[peer.address] or 0)
+    return load / peer.weight + (is_resting and RESTING_SCORE or 0)
 end
 
 local function pick_unweighted(self, ctx, window_size)
@@ -104,7 +118,16 @@ local function scan(self, ctx, window_size)
     return pick_unweighted(self, ctx, window_size)
 end
 
+function _M:observe(peer, _, failed)
+    if failed then
+        local rest = ceil(self.total_weight / peer.weight) - 1
+        local start = max(self.rests_until[peer.address] or 0, self.picks)
+        self.rests_until[peer.address] = min(start + rest, self.picks + MAX_RESTS * rest)
+    end
+end
+
 function _M:pick(ctx)
+    self.picks = self.picks + 1
     local peer_count = #self.peers
     self.saw_slow_start = false
     local best

@@ -1,4 +1,4 @@
---- The default load-balancing algorithm: smooth weighted round robin, as in nginx. For peers (endpoints) a, b and c with the
+--- The load-balancing algorithm "round_robin": smooth weighted round robin, as in nginx. For peers (endpoints) a, b and c with the
 -- weights 5, 1 and 1, the picks are a a b a c a a. To get that order, each peer has a running number, its "balance". A pick adds every
 -- peer's weight to its balance, chooses the peer with the highest balance, and subtracts the sum of the weights from that balance.
 -- If all weights are equal, no balances are needed, and the peers simply take turns.

@@ -24,8 +24,8 @@ local GOLDEN_STEP = 0.6180339887498949
 -- A 64-bit constant that mixes the bits of a hash: 2^64 divided by the golden ratio.
 local MULTIPLIER = 0x9e3779b97f4a7c15ULL
 
--- To the balancer, the object that new() creates looks like a load-balancing algorithm. So if the clusters use the algorithm "ewma", that
--- object needs the two extra methods of "ewma": observe() records a response time, and average() returns a peer's average time.
+-- To the balancer, the object that new() creates looks like a load-balancing algorithm. So it needs the optional methods of the clusters'
+-- algorithm: observe() records the outcome of a try, and average() returns a peer's average response time.
 local function observe(_, peer, seconds, failed)
     local algorithm = peer.cluster and peer.cluster.ready_algorithm
     if algorithm and algorithm.observe then
@@ -56,9 +56,10 @@ function _M.new(upstream, previous, deps)
             table.insert(self.weights, max(cluster.weight, 1)) -- a standby may have weight 0
             table.insert(self.seeds, deps.crc32(cluster.name))
         end
-        if cluster.ready_algorithm and cluster.ready_algorithm.observe then
+        local algorithm = cluster.ready_algorithm
+        if algorithm and algorithm.observe then
             self.observe = observe
-            self.average = average
+            self.average = algorithm.average and average
         end
     end
     return setmetatable(self, mt)

@@ -123,6 +123,9 @@ function _M.new(deps)
         local session_peer = policy.session_peer_name
             and deps.sessions.find_peer(policy.session, upstream.runtime, policy.session_peer_name)
         ctx.any = false
+        if policy.session then
+            ctx.adapts = false -- A session outlasts a pod's momentary backlog, so new sessions are spread evenly.
+        end
         local peer
         if session_peer and can_resume_session(session_peer, ctx.tried) then
             peer = session_peer

@@ -278,9 +278,12 @@ function runtime:failed(blamed_address, status, header_time, mark)
         self:leave(peer_index[counted_address])
     end
     local peer = peer_index[blamed_address or ""]
-    if peer and is_failure(self, status, header_time) and not lacked_port(self, peer, status) then
-        count_failed_try(self, peer, status)
-        if self.observer then
+    if peer and not lacked_port(self, peer, status) then
+        local failed = is_failure(self, status, header_time)
+        if failed then
+            count_failed_try(self, peer, status)
+        end
+        if self.observer and (failed or status >= INTERNAL_SERVER_ERROR) then
             self.observer:observe(peer, 0, true)
         end
     end
