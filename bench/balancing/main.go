@@ -22,7 +22,7 @@ type options struct {
 }
 
 func main() {
-	opts := options{seeds: 5, workers: 4, hosts: 1, timeScale: 1}
+	opts := options{seeds: 4, workers: 4, hosts: 1, timeScale: 1}
 	if stage.Quick() {
 		opts.seeds, opts.timeScale = 1, 0.25
 	}

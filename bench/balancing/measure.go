@@ -104,8 +104,10 @@ func startProxies(ctx context.Context, s *stage.Stage, all []*service) error {
 // runCase runs the services of one case, with all its seeds and contenders.
 func (r *run) runCase(ctx context.Context, services []*service) error {
 	trials, ctx := errgroup.WithContext(ctx)
+	// These limits keep the run within 20,000 file descriptors. The idle connections of one seed of all cases take 11,000.
+	trials.SetLimit(2)
 	if services[0].workload.idle != noIdleConnections {
-		trials.SetLimit(1) // The idle connections of one seed of all cases already take 11,000 file descriptors.
+		trials.SetLimit(1)
 	}
 	for _, sameSeed := range groupBy(services, (*service).trial) {
 		trials.Go(func() error { return r.runTrial(ctx, sameSeed) })

@@ -9,7 +9,7 @@ type benchmark struct {
 
 // plan lists the benchmarks by decreasing importance, because the time limit may cut off the end of the list.
 //
-// The whole run should take about half an hour on two cores, so most benchmarks use fewer repetitions than their own make targets.
+// The whole run should take about 40 minutes on two cores, so most benchmarks use fewer repetitions than their own make targets.
 // templates/measurements.tmpl mentions these numbers, so update it when you change them.
 func plan() []benchmark {
 	// bench-cpu starts two proxy setups three times, and compares them in pairs of runs. "-latency 0" skips its latency measurement.
@@ -31,6 +31,7 @@ func plan() []benchmark {
 		{"storm", "bin/bench-cpu -scenario failover-storm -pairs 2"},
 		{"tail", "bin/bench-cpu -scenario tail-latency -pairs 5"},
 		{"scrape", "bin/bench-cpu -scenario scrape -pairs 15"},
+		{"balancing", "bin/bench-balancing"},
 		{"memory", "bin/bench-idle -memory"},
 		{"propagation", "bin/bench-propagation -events 100"},
 		{"rollout", "bin/bench-rollout -requests 50000"},
@@ -41,6 +42,7 @@ func plan() []benchmark {
 		{"clusters", "QUICK=1 bin/bench-clusters"},
 		{"requests", cpu + "-only control,metrics_1,workers_32,static_1,static_1000,static_10000,upstreams_250,http2,tls_handshake," +
 			"answer_16k_haproxy,answer_128k_haproxy,answer_16k_nginx,answer_128k_nginx,haproxy_1,instructions_1"},
+		{"four_pods", cpu + "-only instructions_4"},
 		{"filters", cpu + "-only cors_nginx,headers_nginx,prefix_nginx,limit_rps_nginx,canary_nginx,basic_auth_nginx,auth_cached_nginx," +
 			"auth_url_nginx,mirror_nginx"},
 		{"policies", cpu + "-only policy_jwt,policy_api_key,policy_session,policy_cache_hit,policy_plugin,policy_plugin_loop"},

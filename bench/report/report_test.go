@@ -189,7 +189,7 @@ func TestThePageNamesResultsThatWereKept(t *testing.T) {
 	}
 	files, err := renderPages(all, readmeStart+readmeEnd)
 	// The page must show the current commit, the kept benchmark with its own commit, and that benchmark's number of requests.
-	for _, want := range []string{"commit `abc`", "kept from an earlier commit", "| rollout, kept from `older` |", "777"} {
+	for _, want := range []string{"commit `abc`", "kept from another commit", "| rollout, kept from `older` (Xeon) |", "777"} {
 		if !strings.Contains(files[methodFile], want) {
 			t.Errorf("the page lacks %q (%v)", want, err)
 		}
