@@ -64,3 +64,23 @@ func TestDeleteFuncSparesAnEntryThatChangedAfterTheListing(t *testing.T) {
 		})
 	}
 }
+
+func TestRecordCloseSparesTheNextConnectionFromThatPort(t *testing.T) {
+	netns.Require(t)
+	address := netip.MustParseAddrPort
+	closed := Flow{
+		Key:     Key{Protocol: unix.IPPROTO_TCP, Client: address("192.0.2.1:5000"), Service: address("192.0.2.100:80")},
+		Backend: address("192.0.2.2:8080"), Source: address("192.0.2.100:40000"), TimeoutSeconds: 3600,
+	}
+	next := closed
+	next.Source = address("192.0.2.100:40001")
+	table := openTable(t, netns.New(t))
+	wantState := func(want uint8, err error) {
+		t.Helper()
+		if got, _ := table.Find(closed.Key); err != nil || got.State != want {
+			t.Errorf("the entry has the state %d (%v), want %d", got.State, err, want)
+		}
+	}
+	wantState(TimeWait, errors.Join(table.Add(closed), table.RecordClose(closed)))
+	wantState(Established, errors.Join(table.Delete(closed.Key), table.Add(next), table.RecordClose(closed)))
+}
