@@ -13,6 +13,7 @@ type announcements struct {
 	defendAt       time.Time // when to respond to a conflicting announcement; zero if there is none
 	quietUntil     time.Time // Until then, all announcements are held back.
 	last           time.Time
+	postponed      int // how often pauses of this process have postponed the next announcement
 }
 
 func (a *announcements) restartSeries(now time.Time) {
@@ -54,6 +55,17 @@ func (a *announcements) keepQuiet(now time.Time, d time.Duration) {
 	a.quietUntil = tick.Later(a.quietUntil, now.Add(d))
 }
 
+// postpone is like keepQuiet, but gives up after a few times. A process that always wakes up late would otherwise never announce.
+func (a *announcements) postpone(now time.Time, d time.Duration) {
+	const maxPostponed = 3
+	if a.isDue(now.Add(d)) {
+		a.postponed++
+	}
+	if a.postponed <= maxPostponed {
+		a.keepQuiet(now, d)
+	}
+}
+
 func (a *announcements) endQuiet() { a.quietUntil = time.Time{} }
 
 func (a *announcements) isDue(now time.Time) bool { return !now.Before(a.next(now)) }
@@ -64,6 +76,7 @@ func (a *announcements) markSent(now time.Time) {
 	}
 	a.defendAt = time.Time{}
 	a.last = now
+	a.postponed = 0
 }
 
 // nextPeriodic returns the time of the next periodic announcement.

@@ -59,6 +59,8 @@ type VIPStatus struct {
 	Views       []View        `json:"views"`         // one per host, including this host
 	// KeepsConnections is set while this standby keeps connections from a fault for as long as they are in use.
 	KeepsConnections bool `json:"keepsConnections,omitempty"`
+	// Announcing is set while a new owner still repeats its announcement.
+	Announcing bool `json:"announcing,omitempty"`
 	// OwnerSince is when this host first saw Owner.
 	OwnerSince time.Time `json:"ownerSince,omitzero"`
 	// ForeignMAC is a machine outside the group that has recently claimed the VIP while this host owned it, most recently at ForeignAt.
@@ -201,6 +203,7 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 		Converging:  vip.routersMayStillSend(now),
 
 		KeepsConnections: vip.drainExtension.isActive,
+		Announcing:       vip.isActiveOnLink() && len(vip.announcements.series) > 0,
 	}
 	// The machine may have turned out to be a member whose heartbeats had not arrived yet.
 	if vip.conflicts.hasRecentForeignClaim(now) && m.memberWithMAC(vip.conflicts.foreignMAC) == nil {
