@@ -103,14 +103,17 @@ func (p *portUsage) conclude(failures uint32, now time.Time) (shortages []portSh
 
 // String has no counts of flows, so that the message stays the same while the problem lasts.
 func (s portShortage) String() string {
-	name := s.service.Key.String()
-	if s.service.Object != "" {
-		name = s.service.Object + " (" + name + ")"
-	}
 	remedy := "add pods, or make the clients and the pods close idle connections"
 	if 2*s.closed > s.used {
 		remedy = "most of them belong to closed connections, so add pods, or lower net.netfilter.nf_conntrack_tcp_timeout_time_wait"
 	}
 	return fmt.Sprintf("new connections to %s fail, because the %d source ports towards its endpoint %s are taken; %s",
-		name, s.capacity, s.backend, remedy)
+		describeService(s.service), s.capacity, s.backend, remedy)
+}
+
+func describeService(s *forward.Service) string {
+	if s.Object == "" {
+		return s.Key.String()
+	}
+	return s.Object + " (" + s.Key.String() + ")"
 }

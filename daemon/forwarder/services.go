@@ -97,7 +97,7 @@ type Services struct {
 	blocked      atomic.Pointer[blockedServices]
 	counters     atomic.Pointer[counters]
 
-	portShortages     atomic.Pointer[[]portShortage] // nil before the first survey
+	surveyFindings    atomic.Pointer[surveyFindings] // nil before the first survey
 	replicationError  atomic.Value                   // the message of the flow replicator's last error, as a string
 	hasStaleFlows     atomic.Bool                    // some conntrack entries (flows) may no longer match their service, and await the cleanup
 	hasOtherAddresses atomic.Bool                    // UDP flows that were in transit may now end here, and await the cleanup

@@ -2,12 +2,15 @@ package forwarder
 
 import (
 	"errors"
+	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/realtime"
 	"headgate/vip/conntrack"
 )
 
@@ -24,19 +27,53 @@ const (
 
 // waitingClients keeps the entries of the clients that have sent their FIN, and may wait for an answer. It renews them again and again,
 // because a long timeout would also keep the entries that nobody needs, until they have taken all source ports.
+//
+// There can be as many clients as conntrack entries. Their records have no pointers and are updated in place, because the garbage
+// collector's work on them would delay the heartbeats.
 type waitingClients struct {
-	known map[conntrack.Key]wait             // from the previous survey
-	found map[netip.AddrPort][]waitingClient // by the current survey, for each Service port
+	ports map[netip.AddrPort]*waitingPort
+	epoch time.Time // The times in a wait count from here.
+}
+
+type waitingPort struct {
+	name    string
+	clients map[flatAddress]wait
+}
+
+// flatAddress is a netip.AddrPort without the pointer to its zone.
+type flatAddress struct {
+	ip   [16]byte
+	port uint16
+}
+
+func flatten(a netip.AddrPort) flatAddress { return flatAddress{a.Addr().As16(), a.Port()} }
+
+func (a flatAddress) addrPort() netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom16(a.ip).Unmap(), a.port)
 }
 
 type wait struct {
-	since   time.Time // the first survey after the last packet
-	expires time.Time // of the entry, unless a packet passes
+	standing
+	expires  time.Duration // of the entry, unless a packet passes
+	backend  flatAddress
+	isListed bool // by the current survey
 }
 
-type waitingClient struct {
-	conntrack.Flow
-	wait
+// standing decides which clients of a crowded port are renewed.
+type standing struct {
+	since time.Duration // the first survey after the last packet
+	// hasPlace breaks ties. Without it, the same clients would take turns, and all of their entries would live on.
+	hasPlace bool
+}
+
+func (s standing) compare(other standing) int {
+	switch {
+	case s == other:
+		return 0
+	case s.since > other.since, s.since == other.since && s.hasPlace:
+		return -1
+	}
+	return 1
 }
 
 func isWaiting(f conntrack.Flow) bool { return f.IsHalfClosed() && f.ClientClosedFirst }
@@ -46,48 +83,85 @@ func (w *waitingClients) visit(state *serviceState, f conntrack.Flow, now time.T
 		return
 	}
 	// The entry of a pod that is gone would only block the client's port.
-	if service := state.serviceOf(f); service == nil || !service.KeepsFlowsTo(f.Backend) {
+	service := state.serviceOf(f)
+	if service == nil || !service.KeepsFlowsTo(f.Backend) {
 		return
 	}
-	current := wait{since: now, expires: now.Add(time.Duration(f.TimeoutSeconds) * time.Second)}
-	if previous, found := w.known[f.Key]; found && current.expires.Sub(previous.expires).Abs() < expiryNoise {
-		current.since = previous.since
+	if w.ports == nil {
+		w.ports, w.epoch = map[netip.AddrPort]*waitingPort{}, now
 	}
-	if w.found == nil {
-		w.found = map[netip.AddrPort][]waitingClient{}
+	port := w.ports[f.Service]
+	if port == nil {
+		port = &waitingPort{name: describeService(service), clients: map[flatAddress]wait{}}
+		w.ports[f.Service] = port
 	}
-	w.found[f.Service] = append(w.found[f.Service], waitingClient{f, current})
+	elapsed, client := now.Sub(w.epoch), flatten(f.Client)
+	current := wait{
+		standing: standing{since: elapsed}, expires: elapsed + time.Duration(f.TimeoutSeconds)*time.Second,
+		backend: flatten(f.Backend), isListed: true,
+	}
+	if previous, found := port.clients[client]; found && (current.expires-previous.expires).Abs() < expiryNoise {
+		current.standing = previous.standing
+	}
+	port.clients[client] = current
 }
 
-// conclude ends the survey, and returns the entries to renew. On a crowded port, those that have waited longest lose. A client that has
-// closed for good looks like a waiting one if its pod never closes, and such entries would otherwise hold their places for an hour.
-func (w *waitingClients) conclude(now time.Time) (due []conntrack.Flow) {
-	found := w.found
-	*w = waitingClients{known: map[conntrack.Key]wait{}}
-	for _, clients := range found {
-		slices.SortFunc(clients, func(a, b waitingClient) int { return b.since.Compare(a.since) })
-		for i, c := range clients {
-			if i < maxWaitingPerPort && c.TimeoutSeconds < renewalSeconds && now.Sub(c.since) < maxWait {
-				due = append(due, c.Flow)
-				c.expires = now.Add(renewalSeconds * time.Second)
+// conclude ends the survey, and calls renew for each entry to renew. It returns a warning for each port that has too many clients.
+func (w *waitingClients) conclude(now time.Time, renew func(k conntrack.Key, backend netip.AddrPort)) (crowded []string) {
+	elapsed := now.Sub(w.epoch)
+	for address, port := range w.ports {
+		places := port.allotPlaces()
+		if len(port.clients) == 0 {
+			delete(w.ports, address)
+		}
+		if len(port.clients) > maxWaitingPerPort {
+			crowded = append(crowded, fmt.Sprintf("more than %d clients of %s have closed their side, so the oldest lose answers that "+
+				"come after a minute; check that the pods close their connections", maxWaitingPerPort, port.name))
+		}
+		for client, c := range port.clients {
+			places[c.standing]--
+			c.hasPlace, c.isListed = places[c.standing] >= 0, false
+			if c.hasPlace && c.expires-elapsed < renewalSeconds*time.Second && elapsed-c.since < maxWait {
+				renew(conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: client.addrPort(), Service: address}, c.backend.addrPort())
+				c.expires = elapsed + renewalSeconds*time.Second
 			}
-			w.known[c.Key] = c.wait // also of those that lose, or the next survey would take them for new
+			port.clients[client] = c // also if it has no place, or the next survey would take it for new
 		}
+		realtime.Yield()
 	}
-	return due
+	slices.Sort(crowded)
+	return crowded[:min(len(crowded), maxShortages)]
 }
 
-func renewWaiting(table *conntrack.Table, due []conntrack.Flow) error {
-	for _, listed := range due {
-		// A listing takes long enough for the client to reuse its port.
-		f, found := table.Find(listed.Key)
-		if !found || !isWaiting(f) || f.Backend != listed.Backend {
-			continue
+// allotPlaces forgets the clients that the survey has not listed, and returns how many clients of each standing get a place. Those that
+// have waited longest lose. A client that has closed for good looks like a waiting one if its pod never closes, and such entries would
+// otherwise hold their places for an hour.
+func (p *waitingPort) allotPlaces() map[standing]int {
+	places := map[standing]int{}
+	for client, c := range p.clients {
+		if c.isListed {
+			places[c.standing]++
+		} else {
+			delete(p.clients, client)
 		}
-		f.TimeoutSeconds = renewalSeconds
-		if err := table.Renew(f); err != nil && !errors.Is(err, unix.ENOENT) {
-			return err
-		}
+	}
+	free := maxWaitingPerPort
+	for _, s := range slices.SortedFunc(maps.Keys(places), standing.compare) {
+		places[s] = min(places[s], free)
+		free -= places[s]
+	}
+	return places
+}
+
+func renewWaiting(table *conntrack.Table, k conntrack.Key, backend netip.AddrPort) error {
+	// A listing takes long enough for the client to reuse its port.
+	f, found := table.Find(k)
+	if !found || !isWaiting(f) || f.Backend != backend {
+		return nil
+	}
+	f.TimeoutSeconds = renewalSeconds
+	if err := table.Renew(f); !errors.Is(err, unix.ENOENT) {
+		return err
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package forwarder
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,6 +40,7 @@ type fakeEntries struct {
 	flows   []conntrack.Flow
 	expires map[conntrack.Key]time.Time
 	waiting waitingClients
+	crowded []string // the warnings of the last survey
 }
 
 func (e *fakeEntries) add(count int, change func(*conntrack.Flow)) conntrack.Flow {
@@ -73,11 +75,11 @@ func (e *fakeEntries) survey(period time.Duration) (renewed int) {
 				e.waiting.visit(state, f, e.now)
 			}
 		}
-		due := e.waiting.conclude(e.now)
-		for _, f := range due {
-			e.expires[f.Key] = e.now.Add(renewalSeconds * time.Second)
-		}
-		renewed = len(due)
+		renewed = 0
+		e.crowded = e.waiting.conclude(e.now, func(k conntrack.Key, _ netip.AddrPort) {
+			e.expires[k] = e.now.Add(renewalSeconds * time.Second)
+			renewed++
+		})
 	}
 	return renewed
 }
@@ -132,5 +134,32 @@ func TestANewWaitingClientDisplacesAnOldOne(t *testing.T) {
 	late := entries.add(1, nil)
 	if renewed := entries.survey(3 * time.Minute); renewed != maxWaitingPerPort || !entries.isAlive(late) {
 		t.Errorf("%d entries are renewed, and that of the new client lives: %t", renewed, entries.isAlive(late))
+	}
+}
+
+func TestACrowdedPortIsReportedUntilItsSurplusHasExpired(t *testing.T) {
+	var entries fakeEntries
+	entries.add(2*maxWaitingPerPort, nil)
+	if entries.survey(surveyInterval); len(entries.crowded) != 1 || !strings.Contains(entries.crowded[0], "Service shop/db") {
+		t.Errorf("the warnings are %q, want one that names the Service", entries.crowded)
+	}
+	if renewed := entries.survey(time.Minute); renewed != maxWaitingPerPort || len(entries.crowded) > 0 {
+		t.Errorf("%d entries are renewed, with the warnings %q", renewed, entries.crowded)
+	}
+}
+
+// Garbage makes the collector run, which delays heartbeats.
+func TestASurveyOfKnownClientsAllocatesNextToNothing(t *testing.T) {
+	var entries fakeEntries
+	entries.add(2*maxWaitingPerPort, nil)
+	state := stateWithDatabase()
+	allocations := testing.AllocsPerRun(1, func() {
+		for _, f := range entries.flows {
+			entries.waiting.visit(state, f, entries.now)
+		}
+		entries.waiting.conclude(entries.now, func(conntrack.Key, netip.AddrPort) {})
+	})
+	if allocations > 20 {
+		t.Errorf("a survey allocates %.0f times", allocations)
 	}
 }
