@@ -170,7 +170,7 @@ func (s Status) configConditions() (list health.List) {
 
 func (g Group) conditions() (list health.List) {
 	for _, difference := range g.Differences {
-		c := health.New(health.HostsDiffer, "%s", difference).About(firstOrEmpty(difference.Hosts))
+		c := health.New(health.HostsDiffer, "%s%s", difference, difference.Advice()).About(firstOrEmpty(difference.Hosts))
 		if difference.Part == drift.Configuration || difference.Part == drift.Files {
 			c = c.WithRemedy("headgate reload  # on the host that is wrong, after you have corrected its files")
 		}

@@ -90,8 +90,8 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 		}
 		for _, s := range r.Model.Streams {
 			text, _ = json.Marshal(s) // cannot fail for this type
-			name := fmt.Sprintf("%s %s/%s at %s/%s %s", s.Kind, s.Namespace, s.Name, s.Address, string(s.Transport), string(s.ServerName))
-			if !yield(strings.TrimSpace(name), string(text)) {
+			name := drift.PortItem(s.Kind+" "+s.Namespace+"/"+s.Name, s.Address, string(s.Transport), string(s.ServerName))
+			if !yield(name, string(text)) {
 				return
 			}
 		}

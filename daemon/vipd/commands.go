@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"headgate/api/vipclient"
+	"headgate/group/drift"
 	"headgate/internal/retry"
 	"headgate/internal/socket"
 	"headgate/internal/statefile"
@@ -138,8 +139,8 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 		return "", err
 	}
 	if !p.awaitStatus(ctx, isDrained) {
-		return "", fmt.Errorf("%s is still here after %s, because no other host took it; %s",
-			strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout, staysDrained)
+		return "", fmt.Errorf("%s is still here after %s, because no other host took it%s; %s",
+			strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout, p.adviseOnPendingServices(), staysDrained)
 	}
 	if err := p.routers.sessions.Flush(ctx); err != nil {
 		return "", fmt.Errorf("a router may still send traffic here: %w; %s", err, staysDrained)
@@ -155,6 +156,27 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 		return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")) + notes, nil
 	}
 	return "drained: this host owns no VIP" + notes, nil
+}
+
+// adviseOnPendingServices names the Services on the VIPs that are still here, and that no other host knows.
+func (p *Process) adviseOnPendingServices() string {
+	const maxServices = 3
+	var advice []string
+	s := p.status()
+	for _, v := range s.VIPs {
+		isKnownElsewhere := slices.ContainsFunc(v.Views, func(view speaker.View) bool { return view.Host != s.Host })
+		if p.services == nil || v.Owner != s.Host || isKnownElsewhere {
+			continue
+		}
+		for _, text := range v.Addresses {
+			ip, _, _ := strings.Cut(text, "/")
+			address, _ := netip.ParseAddr(ip)
+			for _, object := range p.services.ObjectsAt(address) {
+				advice = append(advice, drift.PinAdvice(object, address))
+			}
+		}
+	}
+	return strings.Join(advice[:min(len(advice), maxServices)], "")
 }
 
 func hasLeftThisHost(s vipclient.Status, v speaker.VIPStatus) bool {

@@ -126,6 +126,7 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	slotsByNamespace, lingeringByNamespace := map[string]int{}, map[string]int{}
 	for _, stream := range m.Streams {
 		service := &Service{Key: KeyOf(stream), Local: !stream.KernelCanForward()}
+		service.Object = stream.Kind + " " + stream.Namespace + "/" + stream.Name
 		service.setSourceRanges(stream)
 		if service.Local {
 			if desired.localPortNeedsRules(service, vips) {
@@ -135,7 +136,6 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 		}
 		backends := stream.AllBackends()
 		service.setPeers(m, backends, MaxPeers)
-		service.Object = stream.Kind + " " + stream.Namespace + "/" + stream.Name
 		// Each service has a hash table in kernel memory, and more peers need more slots. Once a namespace has used up its budget of slots, each
 		// of its further services is cut down to smallTablePeers (16) peers.
 		slotsByNamespace[stream.Namespace] += service.SlotCount()
