@@ -74,18 +74,6 @@ func (r *checker) readSockets(state, ipv4Table, ipv6Table string) ([]ownedSocket
 	return all, nil
 }
 
-// CountEstablished counts the established TCP connections of this network namespace for whose local address wanted returns true.
-func CountEstablished(wanted func(local netip.AddrPort) bool) (int, error) {
-	n := 0
-	err := process.VisitTCPSockets(func(s process.Socket) bool {
-		if s.State == process.TCPEstablished && wanted(netip.AddrPortFrom(s.Local.Addr().Unmap(), s.Local.Port())) {
-			n++
-		}
-		return true
-	})
-	return n, err
-}
-
 func (r *checker) pidsBySocket() map[uint64][]int {
 	owners := map[uint64][]int{}
 	all, _ := r.procFS().All() // without /proc, the owners stay unknown

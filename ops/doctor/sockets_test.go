@@ -184,30 +184,3 @@ func TestARepeatedSocketCountsOnce(t *testing.T) {
 		t.Errorf("got %d sockets, want %d", got, want)
 	}
 }
-
-func TestEstablishedCountsConnectionsButNotListeners(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	address := netip.MustParseAddrPort(l.Addr().String())
-	count := func() int {
-		n, err := CountEstablished(func(local netip.AddrPort) bool { return local == address })
-		if err != nil {
-			t.Fatal(err)
-		}
-		return n
-	}
-	if n := count(); n != 0 {
-		t.Errorf("%d connections of a listener", n)
-	}
-	conn, err := net.Dial("tcp", address.String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if n := count(); n != 1 {
-		t.Errorf("%d connections, want 1", n)
-	}
-	_ = conn.Close()
-}

@@ -3,6 +3,8 @@ package host
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,7 +13,8 @@ import (
 	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/config"
-	"headgate/ops/doctor"
+	"headgate/ops/connections"
+	"headgate/vip/speaker"
 )
 
 func newDrain() *cobra.Command {
@@ -31,8 +34,8 @@ With vip.hook, drain also waits until the new owner's hook has moved the floatin
 vip.hookTimeout, drain fails, and this host takes the VIPs back and keeps serving.
 
 drain then waits up to --wait for open connections to close, and prints how many are left. If the kernel supports it,
-the new owner forwards these connections to this host (vip.keepFlows). The host counts as drained even if connections
-are left.` + exitCodesOfVIPCommands,
+the new owner forwards these connections to this host, until vip.keepFlows cuts them. The host counts as drained even if
+connections are left.` + exitCodesOfVIPCommands,
 		Example: `  headgate drain && systemctl restart headgate-proxy && headgate undrain
   headgate drain --wait 0s`,
 		Args: cobra.NoArgs,
@@ -66,13 +69,23 @@ func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration
 			return nil // this host still owns a VIP and gets new connections, so waiting is pointless
 		}
 	}
+	if cutsConnections(status) && timeout > time.Duration(c.VIP.KeepFlows) {
+		_, _ = fmt.Fprintf(cmd.OutOrStdout(), // if the output is broken, End reports the error
+			"connections are cut after %s, before --wait ends; to let them last longer next time, raise vip.keepFlows\n", c.VIP.KeepFlows)
+	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()
 	progress := newDrainProgress(cmd)
-	stillOpen, err := progress.Wait(ctx, func() (int, error) { return doctor.VIPConnections(c) })
+	var counts connections.Counts
+	stillOpen, err := progress.Wait(ctx, func() (_ int, err error) {
+		counts, err = connections.Count(c)
+		return counts.Open, err
+	})
 	switch {
 	case err != nil:
 		return cli.Failed(err)
+	case stillOpen == 0 && counts.Cut > 0:
+		err = progress.End("no connection to the VIPs is open; %d were cut when their VIP left this host (vip.keepFlows)", counts.Cut)
 	case stillOpen == 0:
 		err = progress.End("no connection to the VIPs is open")
 	case cmd.Context().Err() != nil:
@@ -81,6 +94,11 @@ func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration
 		err = progress.End("%d connections to the VIPs are still open after %s; the host is drained nevertheless", stillOpen, timeout)
 	}
 	return cli.Failed(err)
+}
+
+// cutsConnections reports whether vip.keepFlows ends the connections of any VIP. It does not with BGP, or after a fault.
+func cutsConnections(s vipclient.Status) bool {
+	return slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return !v.Mode.BGP() && !v.KeepsConnections })
 }
 
 func newDrainProgress(cmd *cobra.Command) text.Progress {
