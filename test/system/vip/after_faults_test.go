@@ -3,6 +3,7 @@ package vip
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
 	"headgate/vip/grade"
+	"headgate/vip/speaker"
 )
 
 const shortKeepFlows = 4 * time.Second
@@ -29,10 +31,13 @@ func startPairWithFailback(t *testing.T, proxy *viplab.Proxy) (lab *failoverLab,
 	return lab, preferred, standby
 }
 
-func awaitLastAnnouncement() {
-	// A new owner repeats its announcement for half a second. If a short pause delays one, it draws the clients away from the standby before
-	// the hosts have heard each other.
-	time.Sleep(time.Second)
+// awaitLastAnnouncement waits until a new owner has stopped repeating its announcement. If it is frozen before that, its clock does not
+// show the pause. It then announces at once, and draws the clients away from the standby before the hosts have heard each other.
+func awaitLastAnnouncement(t *testing.T, owner *viplab.Host) {
+	t.Helper()
+	netns.Eventually(t, viplab.WaitTimeout, owner.Name+" has sent its last announcement", func() bool {
+		return !slices.ContainsFunc(owner.Status(t).VIPs, func(v speaker.VIPStatus) bool { return v.State != speaker.Active || v.Announcing })
+	})
 }
 
 func (l *failoverLab) openFlowsAt(t *testing.T, h *viplab.Host) (flows []*viplab.Flows) {
@@ -47,6 +52,11 @@ func (l *failoverLab) openFlowsAt(t *testing.T, h *viplab.Host) (flows []*viplab
 func wantAliveBeyondKeepFlows(t *testing.T, flows []*viplab.Flows) {
 	t.Helper()
 	time.Sleep(3 * shortKeepFlows) // The wait is the test's input.
+	wantAlive(t, flows)
+}
+
+func wantAlive(t *testing.T, flows []*viplab.Flows) {
+	t.Helper()
 	for _, f := range flows {
 		if alive, firstError := f.Survivors(t, time.Now()); alive < f.Count() {
 			t.Fatalf("%d of %d connections are alive: %s", alive, f.Count(), firstError)
@@ -66,7 +76,7 @@ func testConnectionsOutlastAFailback(t *testing.T, proxy *viplab.Proxy) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			lab, preferred, standby := startPairWithFailback(t, proxy)
-			awaitLastAnnouncement()
+			awaitLastAnnouncement(t, preferred)
 			repair := inject(t, lab, preferred)
 			flows := lab.openFlowsAt(t, standby)
 			repair()
@@ -148,4 +158,40 @@ func testOwnerReceivesNothing(t *testing.T, proxy *viplab.Proxy) {
 	cutInput(netns.Fault{})
 	lab.awaitSoleOwner(t, other, "the repair")
 	lab.assertClientsRecovered(t, "the repair")
+}
+
+func testADrainThatOutlastsKeepFlows(t *testing.T, proxy *viplab.Proxy) {
+	lab, preferred, _ := startPairWithFailback(t, proxy)
+	flows := lab.openFlowsAt(t, preferred)
+	began := time.Now()
+
+	out, err := preferred.Command(t, "drain", "--wait", "10m")
+
+	warning, result, _ := strings.Cut(out, "raise vip.keepFlows")
+	if err != nil || strings.Contains(warning, "to the VIPs open") || !strings.Contains(result, "no connection to the VIPs is open") {
+		t.Errorf("drain has ended after %s with %v, and has printed:\n%s", time.Since(began), err, out)
+	}
+	awaitAllCut(t, flows)
+}
+
+// Without a cluster, a Service can be pending on the standby, which then does not know its address.
+func testADrainNamesAServiceThatOnlyThisHostHas(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, _ := newPairWithPool(t, proxy)
+	lab.Start(t)
+	service := viplab.Service(model.TCP, pool4, 5000, 50)
+	service.Object = "Service shop/kafka"
+	a.Daemon(t).Set(t.Context(), viplab.DesiredState(service))
+	netns.Eventually(t, viplab.WaitTimeout, "a has the Service's address", func() bool {
+		return slices.ContainsFunc(a.Status(t).VIPs, func(v speaker.VIPStatus) bool {
+			return v.State == speaker.Active && strings.HasPrefix(v.Addresses[0], pool4.String()+"/")
+		})
+	})
+
+	out, err := a.Command(t, "drain", "--wait", "0s")
+
+	words := strings.Join(strings.Fields(out), " ")
+	hasAdvice := strings.Contains(words, "Service shop/kafka is pending") && strings.Contains(words, "loadBalancerIPs: "+pool4.String())
+	if err == nil || !hasAdvice {
+		t.Errorf("drain has ended with %v, and has printed:\n%s", err, out)
+	}
 }

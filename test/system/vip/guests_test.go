@@ -50,7 +50,7 @@ func startWithKeptVIP(t *testing.T, proxy *viplab.Proxy, services ...forward.Ser
 	lab, preferred, standby = startPairWithFailback(t, proxy)
 	lab.NewPods(t, 50)
 	lab.Serve(t, services...)
-	awaitLastAnnouncement()
+	awaitLastAnnouncement(t, preferred)
 	resume := hostPaused(t, lab, preferred)
 	flows = lab.openFlowsAt(t, standby)
 	resume()
@@ -144,6 +144,41 @@ func testAContainerEngineStartsOnAKeptVIP(t *testing.T, proxy *viplab.Proxy) {
 	awaitReachable(t, guest, toPod...)
 	awaitReachable(t, lab.Client, toGuest)
 	awaitAllCut(t, flows)
+}
+
+// Docker turns forwarding on, but a kept VIP harms its containers only once the kernel forwards a Service.
+func testAContainerEngineWithoutServices(t *testing.T, proxy *viplab.Proxy) {
+	const streamPort = 5002
+	stream := viplab.Service(model.TCP, viplab.Web4(), streamPort)
+	stream.Local = true // like a Gateway's listener
+	lab, preferred, standby, flows := startWithKeptVIP(t, proxy, stream)
+	guest := startContainerEngine(t, standby, preferred)
+	for _, h := range lab.Hosts {
+		greetOnAllAddresses(t, h.Namespace, streamPort)
+	}
+
+	wantAliveBeyondKeepFlows(t, flows)
+	awaitReachable(t, guest, stream)
+
+	added := tcpAndUDPServices(viplab.Web4(), viplab.Web6(), 5000, 50)
+	lab.Serve(t, added...)
+	awaitReachable(t, guest, added...)
+	awaitAllCut(t, flows)
+}
+
+func testAKilledSpeakerBesideAContainerEngine(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	startContainerEngine(t, a, b)
+	lab.Start(t)
+	lab.MoveAllVIPs(t, a)
+	flows := lab.openFlowsAt(t, a)
+
+	a.KillVIP(t)
+	a.Cleanup(t)
+	a.StartVIP(t)
+
+	lab.AwaitSettled(t)
+	wantAlive(t, flows)
 }
 
 func testGuestsOfAKilledSpeaker(t *testing.T, proxy *viplab.Proxy) {
