@@ -67,7 +67,7 @@ func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.C
 	fetching.Wait()
 	if groupTraffic != nil {
 		s.FailedRequests = groupTraffic.Failures
-		for _, condition := range symptoms.FailingRoutes(groupTraffic.Failing, groupTraffic.Failures, rp.whyClosed) {
+		for _, condition := range symptoms.FailingRoutes(groupTraffic.Traffic, rp.whyClosed) {
 			if !slices.ContainsFunc(s.Conditions, func(local health.Condition) bool { return isSameCondition(local, condition) }) {
 				s.Conditions = append(s.Conditions, condition)
 			}

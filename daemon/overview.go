@@ -9,6 +9,7 @@ import (
 
 	"headgate/api"
 	"headgate/api/vipclient"
+	"headgate/ops/connections"
 	"headgate/ops/overview"
 )
 
@@ -46,8 +47,15 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 	if err != nil {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "host: %v", err)
 	}
+	group := srv.plane.groupStatus(ctx)
+	var openConnections *int
+	if group.Draining {
+		if counts, err := connections.Count(srv.env.active.Load().config); err == nil {
+			openConnections = &counts.Open
+		}
+	}
 	return overview.Of(overview.Facts{
-		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: srv.plane.groupStatus(ctx),
+		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: group, OpenConnections: openConnections,
 		Traffic:         srv.telemetry.traffic.Traffic(routeCount), // of this host only
 		GroupTraffic:    groupTraffic,
 		RejectionReason: srv.reporter.whyClosed,

@@ -38,6 +38,6 @@ func (f Facts) conditions() health.List {
 		shownTraffic = f.GroupTraffic.Traffic
 	}
 	otherConditions := f.Status.AllConditions().Without(health.RouteFailing)
-	failingRoutes := symptoms.FailingRoutes(shownTraffic.Failing, shownTraffic.Failures, f.RejectionReason)
+	failingRoutes := symptoms.FailingRoutes(shownTraffic, f.RejectionReason)
 	return append(otherConditions, failingRoutes...)
 }

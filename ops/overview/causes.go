@@ -22,6 +22,9 @@ func Causes(status admin.Status, conditions health.List) []Attention {
 	expired := indexExpiredCertificates(status)
 	for i, p := range status.Problems {
 		problems[i] = describeProblem(p, howToFix(p, status, expired))
+		if isServedExpired(p, expired) { // The object works, so it has a warning, but clients fail.
+			problems[i].Severity = Critical
+		}
 		itemOfProblem[p.ID()] = &problems[i]
 	}
 	conditions = conditions.Sorted()
@@ -162,6 +165,14 @@ func expiringCertificates(status admin.Status) (items []Attention) {
 }
 
 func isExpiry(p admin.Problem) bool { return p.Reason == string(problem.CertificateExpired) }
+
+// isServedExpired is false if the host has a better certificate instead.
+func isServedExpired(p admin.Problem, expired secretIndex) (isServed bool) {
+	if isExpiry(p) {
+		_, isServed = expired.findOnly(p)
+	}
+	return isServed
+}
 
 func howToRenew(secret string, source admin.Source) string {
 	namespace, name, _ := strings.Cut(admin.OneLine(secret), "/")

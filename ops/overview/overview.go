@@ -32,6 +32,8 @@ type Facts struct {
 	Leases []ipam.Lease
 	// GroupTraffic is the combined traffic of all hosts. It may be nil.
 	GroupTraffic *traffic.GroupTraffic
+	// OpenConnections is set while this host is drained, if they can be counted.
+	OpenConnections *int
 	// RejectionReason returns the reason why the gateway itself rejects requests on a route, or "" if it does not.
 	RejectionReason symptoms.WhyClosed
 }
@@ -68,21 +70,27 @@ func Of(f Facts) Overview {
 	result.Services, result.Pods = f.countBackends()
 	result.Attention, result.MoreAttention = listAttentionItems(f)
 	self := EdgeHost{Name: result.Host, Self: true, State: status.AllConditions().State(), Since: status.Started, Grade: status.Grade}
-	self.Drained, self.Reason = f.Group.Draining, f.localReason()
+	self.Drained, self.Reason, self.OpenConnections = f.Group.Draining, f.localReason(), f.OpenConnections
 	result.Hosts = []EdgeHost{self}
 	for _, member := range f.Group.Members {
 		h := EdgeHost{Name: string(member.Host), State: vipclient.StateOf(member), Since: member.Since, Grade: member.Grade}
 		h.Drained, h.Reason = member.Draining, memberReason(member)
 		result.Hosts = append(result.Hosts, h)
 	}
-	for i := range result.Hosts {
-		for j := range allVIPs {
-			if slices.Contains(allVIPs[j].ServingHosts(), result.Hosts[i].Name) {
-				result.Hosts[i].Owns++
-			}
-		}
+	for i, h := range result.Hosts {
+		result.Hosts[i].Owns = f.Group.CountVIPsOf(h.Name)
 	}
 	return result
+}
+
+// CountVIPsOf returns how many VIPs a host serves.
+func (g Group) CountVIPsOf(host string) (count int) {
+	for i := range g.VIPs {
+		if slices.Contains(g.VIPs[i].ServingHosts(), host) {
+			count++
+		}
+	}
+	return count
 }
 
 // Until the daemon has built a model, the totals come from the state saved on disk.

@@ -75,6 +75,8 @@ type EdgeHost struct {
 	// Drained is also set if a fault makes State degraded.
 	Drained bool   `json:"drained,omitempty"`
 	Reason  string `json:"reason,omitempty"`
+	// OpenConnections counts the clients that are still connected through the VIPs. It is set only for this host, while it is drained.
+	OpenConnections *int `json:"openConnections,omitempty"`
 	// Grade is the host's own rating of how well it can serve.
 	Grade grade.Assessment `json:"grade,omitzero"`
 	// Since is the time when the host came up or went down.

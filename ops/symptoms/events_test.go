@@ -12,6 +12,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/internal/sorted"
+	"headgate/sync/telemetry/traffic"
 )
 
 type fixedFailures []failure.Summary
@@ -77,7 +78,7 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 
 func TestAbortedResponsesMarkARouteAsFailing(t *testing.T) {
 	// The failures alone must suffice, so pass neither request statistics nor a lookup for routes that fail closed.
-	list := FailingRoutes(nil, shopFailures("response-aborted", "web", 9, 10), nil)
+	list := FailingRoutes(traffic.Traffic{Failures: shopFailures("response-aborted", "web", 9, 10)}, nil)
 	if len(list) != 1 || !strings.Contains(list[0].Message, "response-aborted") || list[0].Remedy != "headgate backends shop/web/80" {
 		t.Errorf("got %+v", list)
 	}

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"headgate/gateway/failure"
@@ -31,20 +32,20 @@ const maxConditions = 50
 type WhyClosed func(traffic.RouteKey) (why, problemID string)
 
 // FailingRoutes returns a health condition for each route with many 5xx responses, or with many other faults, such as aborted responses.
-// failures must be sorted by failure.Rank.
-func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, whyClosed WhyClosed) (list health.List) {
+// It reads only Failing, Failures and Streaks of t.
+func FailingRoutes(t traffic.Traffic, whyClosed WhyClosed) (list health.List) {
 	reported := map[traffic.RouteKey]bool{}
-	for _, route := range routes {
+	for _, route := range t.Failing {
 		hasRoute := route.Service != "" // Errors that belong to no route, such as 505, are ignored, because any client can cause them.
 		errorCount := math.Round(route.ErrorShare * float64(route.Requests))
 		if !hasRoute || !exceedsThresholds(errorCount, route.ErrorShare) {
 			continue
 		}
 		reported[route.RouteKey] = true
-		list = append(list, withRoute(conditionForServerErrors(route, errorCount, failures, whyClosed), route.RouteKey))
+		list = append(list, withRoute(conditionForServerErrors(route, errorCount, t.Failures, whyClosed), route.RouteKey))
 	}
-	// Add the routes whose faults do not show in the status code, such as a 200 response that is aborted halfway.
-	for _, summary := range failures {
+	// Add the routes whose faults do not show in the status code, such as a 200 response that is aborted halfway, and the quiet routes.
+	for _, summary := range slices.Concat(t.Failures, t.Streaks) {
 		isFrequentFault := summary.Class == failure.Fault && exceedsThresholds(float64(summary.Failed), summary.Share())
 		hasRoute := summary.Object != ""
 		if !isFrequentFault || !hasRoute {

@@ -34,7 +34,7 @@ func TestRejectionsThatTheRouteAsksForAreOnlyAWarning(t *testing.T) {
 	} {
 		route := traffic.RouteFigures{RouteKey: traffic.RouteOf(c.failures[0])}
 		route.Requests, route.ErrorShare = requests, c.serverErrors/requests
-		list := FailingRoutes([]traffic.RouteFigures{route}, c.failures, nil)
+		list := FailingRoutes(traffic.Traffic{Failing: []traffic.RouteFigures{route}, Failures: c.failures}, nil)
 		if len(list) != 1 || list[0].Severity != c.want || list[0].Remedy != c.wantRemedy {
 			t.Errorf("%s: got %+v, want one %s condition with the remedy %q", name, list, c.want, c.wantRemedy)
 		}

@@ -1,6 +1,7 @@
 package symptoms
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -28,7 +29,10 @@ func (u *UnreadyServices) Observe(now time.Time, m *model.Model, objects *snapsh
 			withoutPeers[snapshot.Key{Namespace: upstream.ID.Namespace(), Name: upstream.ID.ServiceName()}] = true
 		}
 	}
-	before := u.since
+	before, began := u.since, now
+	if isFirstBuild := before == nil; isFirstBuild { // The outage may be older than the daemon, and a restart must not hide it.
+		began = now.Add(-UnreadyGracePeriod)
+	}
 	u.since = map[snapshot.Key]time.Time{}
 	if len(withoutPeers) == 0 {
 		return
@@ -42,10 +46,7 @@ func (u *UnreadyServices) Observe(now time.Time, m *model.Model, objects *snapsh
 			delete(u.since, service)
 		// A Service whose pods are all terminating is being scaled to zero.
 		case slices.ContainsFunc(slice.Endpoints, func(e snapshot.Endpoint) bool { return !e.Terminating }):
-			u.since[service] = now
-			if began, known := before[service]; known {
-				u.since[service] = began
-			}
+			u.since[service] = cmp.Or(before[service], began)
 		}
 	}
 }

@@ -31,8 +31,13 @@ func TestOnlyAServiceWhosePodsStayUnreadyIsReported(t *testing.T) {
 		m := &model.Model{Upstreams: sorted.Of(
 			&model.Upstream{ID: "shop/web/80", Peers: c.peers}, &model.Upstream{ID: "shop/web/443", Peers: c.peers},
 		)}
-		var unready symptoms.UnreadyServices
+		var restarted, unready symptoms.UnreadyServices
 		start := time.Now()
+		restarted.Observe(start, m, objects)
+		if got := restarted.Conditions(start); len(got) != c.want {
+			t.Errorf("%s: got %v right after a restart, want %d conditions", name, got, c.want)
+		}
+		unready.Observe(start, &model.Model{}, &snapshot.Snapshot{})
 		unready.Observe(start, m, objects)
 		almost := start.Add(symptoms.UnreadyGracePeriod - time.Second)
 		unready.Observe(almost, m, objects)

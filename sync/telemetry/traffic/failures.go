@@ -93,6 +93,7 @@ type failureHistory struct {
 func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.addToStreaks(now, groups)
 	h := &m.failures
 	if h.byRouteAndReason == nil {
 		h.byRouteAndReason = map[routeAndReason]*failureCounts{}
@@ -160,11 +161,7 @@ func (m *Meter) Failures() []failure.Summary {
 func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 	currentStep := stepOf(m.polledAt)
 	for key, counted := range m.failures.byRouteAndReason {
-		route := ParseLabel(key.route)
-		s := failure.Summary{
-			Host: route.Host, Kind: route.Kind, Object: route.Object, Service: route.Service, Port: route.Port,
-			Reason: key.reason, Last: counted.lastFailureAt,
-		}
+		s := summaryOf(key.route, key.reason, counted.lastFailureAt)
 		for _, slot := range &counted.steps {
 			age := currentStep - slot.number
 			if age < recentSteps {
@@ -185,6 +182,11 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 	}
 	failure.Rank(list)
 	return list[:min(len(list), limit)]
+}
+
+func summaryOf(label string, reason failure.Reason, last time.Time) failure.Summary {
+	r := ParseLabel(label)
+	return failure.Summary{Host: r.Host, Kind: r.Kind, Object: r.Object, Service: r.Service, Port: r.Port, Reason: reason, Last: last}
 }
 
 // RouteOf returns the route whose failures a summary counts.
@@ -211,9 +213,9 @@ func (m *Meter) WasUnrouted(host string) bool {
 	return found
 }
 
-func (m *Meter) sharedFailures() (list []failure.Summary, size int) {
-	const maxBytes = 8 << 10
-	for _, s := range m.summarizeFailures(listedFailures) {
+// fitIntoMessage returns the first summaries whose JSON has at most maxBytes, and its size.
+func fitIntoMessage(all []failure.Summary, maxBytes int) (list []failure.Summary, size int) {
+	for _, s := range all {
 		s.Explanation = "" // the receiver derives both texts from the reason
 		s.Advice = ""
 		encoded, err := json.Marshal(s)

@@ -112,6 +112,7 @@ type statsHeader struct {
 	// Labels identifies the busiest routes and the routes with the most errors.
 	Labels   []string          `json:"labels"`
 	Failures []failure.Summary `json:"failures,omitempty"`
+	Streaks  []failure.Summary `json:"streaks,omitempty"`
 }
 
 func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
@@ -133,9 +134,10 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 			response.Head.StepCount++
 		}
 	}
-	failures, failuresJSONBytes := m.sharedFailures()
-	response.Head.Failures = failures
-	long = append(long, m.appendTopRoutes(&response, request.RouteLimit, currentStep, failuresJSONBytes+binary.Size(long))...)
+	failures, failureBytes := fitIntoMessage(m.summarizeFailures(listedFailures), 8<<10)
+	streaks, streakBytes := fitIntoMessage(m.summarizeStreaks(), 2<<10)
+	response.Head.Failures, response.Head.Streaks = failures, streaks
+	long = append(long, m.appendTopRoutes(&response, request.RouteLimit, currentStep, failureBytes+streakBytes+binary.Size(long))...)
 	response.Body, _ = binary.Append(response.Body, binary.LittleEndian, long) // cannot fail
 	return response
 }
@@ -343,6 +345,7 @@ func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
 			routes[label] = cmp.Or(routes[label], new(total))
 			routes[label].add(c, s.Seconds)
 		}
+		t.Streaks = append(t.Streaks, s.Streaks...)
 		t.WindowSeconds = max(t.WindowSeconds, round(s.Seconds, 10))
 	}
 	anyHostAvailable := slices.ContainsFunc(hosts, func(s *hostStats) bool { return s.Unavailable == "" })
@@ -360,5 +363,6 @@ func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
 	t.Busiest = busiest.list(figures)
 	t.Failing = failing.list(figures)
 	t.Failures = mergeFailures(hosts, routes)
+	failure.Rank(t.Streaks)
 	return t
 }

@@ -72,6 +72,7 @@ type Meter struct {
 	pollErr         error
 
 	failures  failureHistory
+	streaks   map[string]streak // by label
 	upstreams upstreamHistory
 }
 
@@ -121,6 +122,9 @@ func (m *Meter) addRecord(currentStep, second uint32, label []byte, c *counts) {
 		m.measuringSince = time.Unix(recordStart, 0)
 	}
 	ring(m.hour[:]).getOrReset(stepNumber).add(c)
+	if len(m.streaks) > 0 && c.Requests > c.Errors {
+		delete(m.streaks, string(label))
+	}
 
 	if ageInSteps >= windowSteps {
 		return
@@ -179,6 +183,8 @@ type Traffic struct {
 	Failing       []RouteFigures `json:"failing"`
 	// Failures says why requests have failed in the last five minutes. It has the 50 most important entries.
 	Failures []failure.Summary `json:"failures,omitempty"`
+	// Streaks lists the routes whose last five or more requests on one host have all failed, however few requests they get.
+	Streaks []failure.Summary `json:"streaks,omitempty"`
 }
 
 // Series has one value for each step, the oldest first. A value is null if it was not measured.
@@ -201,6 +207,7 @@ func (m *Meter) Traffic(top int) Traffic {
 	t := Traffic{
 		WindowSeconds: windowSeconds, Now: sum.figures(m.measuredSeconds), Hour: m.series(),
 		Busiest: busiest.list(m.figuresOf), Failing: failing.list(m.figuresOf), Failures: m.summarizeFailures(listedFailures),
+		Streaks: m.summarizeStreaks(),
 	}
 	if m.pollErr != nil {
 		t.Unavailable = m.pollErr.Error()

@@ -19,6 +19,8 @@ type Config struct {
 	FetchReport func(context.Context) ([]byte, error)
 	// FetchFailures returns the workers' reports of failed requests and about upstreams. It may be nil.
 	FetchFailures func(context.Context) ([]byte, error)
+	// HasLostTraffic reports whether a VIP has left this host. It may be nil.
+	HasLostTraffic func(context.Context) bool
 	// File stores the statistics of the last hour across a restart of the daemon.
 	File string
 	Log  *slog.Logger
@@ -51,6 +53,7 @@ func (m *Meter) Run(ctx context.Context, c Config) error {
 			m.Add(now, report)
 		}
 		log.write(now, failures)
+		m.endStreaksIf(func() bool { return c.HasLostTraffic != nil && c.HasLostTraffic(ctx) })
 	}
 }
 

@@ -65,7 +65,8 @@ func (h *host) status() admin.Status {
 	losses.Observe(h.Time.Add(-time.Second), healthyHost().inventory)
 	withVIP := config.Config{VIP: config.VIP{Interface: "eth0", Addresses: []string{"192.0.2.10"}}}
 	s := h.Status
-	s.Conditions = slices.Concat(s.Conditions, losses.Observe(h.Time, h.inventory), symptoms.FailingRoutes(h.failingRoutes, nil, neverClosed),
+	failing := symptoms.FailingRoutes(traffic.Traffic{Failing: h.failingRoutes}, neverClosed)
+	s.Conditions = slices.Concat(s.Conditions, losses.Observe(h.Time, h.inventory), failing,
 		h.builds.Conditions(h.Time), h.vip.HostConditions(withVIP))
 	return s
 }

@@ -1,0 +1,75 @@
+package traffic
+
+import (
+	"maps"
+	"time"
+
+	"headgate/gateway/failure"
+)
+
+// A quiet route has too few requests in half a minute to count as failing. So the Meter also follows its "streak": the faults since the
+// last response with a status below 500.
+
+const (
+	minStreak = 5
+	// streakTime is how long a streak outlives its last fault.
+	streakTime = 10 * time.Minute
+)
+
+type streak struct {
+	faults uint64
+	reason failure.Reason // of the last fault
+	last   time.Time
+}
+
+// addToStreaks must come before the counts of the same poll. The order of the requests within a poll is unknown, so a success wins.
+// The caller holds m.mu.
+func (m *Meter) addToStreaks(now time.Time, groups []failureGroup) {
+	maps.DeleteFunc(m.streaks, func(_ string, s streak) bool { return now.Sub(s.last).Abs() > streakTime })
+	for _, group := range groups {
+		// A Service that is scaled to zero on purpose still gets requests from scanners. PodsNotReady covers one whose pods have failed.
+		if group.class != failure.Fault || group.Reason == failure.NoEndpoints || group.Overflow || ParseLabel(group.Route).Object == "" {
+			continue
+		}
+		s, known := m.streaks[group.Route]
+		if !known && len(m.streaks) >= maxRemembered {
+			continue
+		}
+		if m.streaks == nil {
+			m.streaks = map[string]streak{}
+		}
+		m.streaks[group.Route] = streak{s.faults + uint64(group.Count), group.Reason, time.Unix(min(group.Second, now.Unix()), 0).UTC()}
+	}
+}
+
+// endStreaksIf asks only if there are streaks. It ends all of them if the host gets no more requests that could.
+func (m *Meter) endStreaksIf(hasLostTraffic func() bool) {
+	m.mu.RLock()
+	hasStreaks := len(m.streaks) > 0
+	m.mu.RUnlock()
+	if hasStreaks && hasLostTraffic() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.streaks = nil
+	}
+}
+
+// Streaks lists the routes whose last five or more requests have all failed for a fault. The counts of each summary cover its streak.
+func (m *Meter) Streaks() []failure.Summary {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.summarizeStreaks()
+}
+
+// The caller holds m.mu.
+func (m *Meter) summarizeStreaks() (list []failure.Summary) {
+	for label, s := range m.streaks {
+		if s.faults >= minStreak {
+			summary := summaryOf(label, s.reason, s.last)
+			summary.Recent, summary.Failed, summary.Requests = s.faults, s.faults, s.faults
+			list = append(list, summary)
+		}
+	}
+	failure.Rank(list)
+	return list[:min(len(list), listedFailures)]
+}

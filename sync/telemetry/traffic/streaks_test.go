@@ -1,0 +1,58 @@
+package traffic
+
+import (
+	"testing"
+)
+
+func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
+	const pause = 120 // seconds between two requests
+	label := string(AppendLabel(nil, "a.test", shop))
+	for name, c := range map[string]struct {
+		reason   string
+		requests int
+		then     func(m *Meter, second int)
+		want     bool
+	}{
+		"five faults":    {reason: "connection-refused", requests: 5, want: true},
+		"four faults":    {reason: "connection-refused", requests: 4},
+		"refusals":       {reason: "maintenance", requests: 9},
+		"scaled to zero": {reason: "no-endpoints", requests: 9},
+		"one success": {reason: "connection-refused", requests: 5, then: func(m *Meter, second int) {
+			m.Add(atSecond(second+2), encodeRecord(second+2, "a.test", 1, 0))
+		}},
+		"a success elsewhere": {reason: "connection-refused", requests: 5, want: true, then: func(m *Meter, second int) {
+			m.Add(atSecond(second+2), encodeRecord(second+2, "b.test", 1, 0))
+		}},
+		"nine minutes later": {reason: "connection-refused", requests: 5, want: true, then: func(m *Meter, second int) {
+			m.addFailures(atSecond(second+540), nil)
+		}},
+		"eleven minutes later": {reason: "connection-refused", requests: 5, then: func(m *Meter, second int) {
+			m.addFailures(atSecond(second+660), nil)
+		}},
+		"the VIP has left": {reason: "connection-refused", requests: 5, then: func(m *Meter, _ int) {
+			m.endStreaksIf(func() bool { return true })
+		}},
+	} {
+		var m Meter
+		second := 0
+		for range c.requests {
+			second += pause
+			m.addFailures(atSecond(second), reportedFailures(atSecond(second), label, c.reason, 1))
+			m.Add(atSecond(second), encodeRecord(second, "a.test", 1, 1))
+		}
+		if c.then != nil {
+			c.then(&m, second)
+		}
+		if got := m.Streaks(); (len(got) == 1) != c.want {
+			t.Errorf("%s: got the streaks %+v", name, got)
+		}
+		// A standby shows the streaks of the host that has the traffic.
+		var other hostStats
+		if err := other.applyResponse(m.statsResponse(statsRequest{})); err != nil {
+			t.Fatal(err)
+		}
+		if got := mergeHostStats([]*hostStats{{}, &other}, 10).Streaks; (len(got) == 1 && got[0].Advice != "") != c.want {
+			t.Errorf("%s: the group has the streaks %+v", name, got)
+		}
+	}
+}
