@@ -81,15 +81,17 @@ func TestSearch(t *testing.T) {
 	// Troubled selects the routes with a problem or without endpoints. Search gets a limit of two hits, so each expected text has the total
 	// number of matches, followed by the paths of the first two.
 	for q, want := range map[Query]string{
-		{}:                             "3: /Cart /",
-		{Words: "https://A.test/cART"}: "1: /Cart",
-		{Words: "shop/web/80 test"}:    "1: /",
-		{Words: "cors"}:                "1: /Cart",
-		{Words: "cors b.test"}:         "0: ",
-		{Hostname: "A.test."}:          "2: /Cart /",
-		{Troubled: true}:               "2: /Cart /x+",
-		{Sort: "rate"}:                 "3: / /x+",
-		{Sort: "errors"}:               "3: /x+ /Cart",
+		{}:                                   "3: /Cart /",
+		{Words: "https://A.test/Cart"}:       "1: /Cart",
+		{Words: "https://A.test/cAR"}:        "2: / /Cart",
+		{Words: "b.test/xx", Troubled: true}: "1: /x+",
+		{Words: "shop/web/80 test"}:          "1: /",
+		{Words: "cors"}:                      "1: /Cart",
+		{Words: "cors b.test"}:               "0: ",
+		{Hostname: "A.test."}:                "2: /Cart /",
+		{Troubled: true}:                     "2: /Cart /x+",
+		{Sort: "rate"}:                       "3: / /x+",
+		{Sort: "errors"}:                     "3: /x+ /Cart",
 	} {
 		hits, total, err := shopTable().Search(q, 0, 2)
 		var paths []string

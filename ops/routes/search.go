@@ -15,7 +15,7 @@ import (
 // Query selects and orders routes.
 type Query struct {
 	// Words are space-separated, case-insensitive search terms. Each must occur in the route's host and path, or in the name of its
-	// object, a backend, a filter or a policy.
+	// object, a backend, a filter or a policy. A URL or a hostname also finds the routes that serve it, which then come first.
 	Words string
 	// Hostname selects the routes that can serve this name: its own, those of a wildcard that covers it, and those for any host.
 	Hostname string
@@ -56,23 +56,18 @@ func (t Table) Search(q Query, start, end int) (hits []Hit, total int, err error
 	if q.Troubled {
 		t = t.withEndpointCounts()
 	}
-	hits, total = t.collect(q, newMatcher(q.Words).matches, sortValueOf, start, end)
-	// A pasted URL, or a name below a wildcard, occurs in the text of no route.
-	if servesURL := urlMatcher(q.Words); total == 0 && !q.Troubled && servesURL != nil {
-		hits, total = t.collect(q, servesURL, sortValueOf, start, end)
-	}
+	hits, total = t.collect(q, sortValueOf, start, end)
 	markShadows(hits)
 	return hits, total, nil
 }
 
-func (t Table) collect(
-	q Query, matches func(*model.Host, *model.Route) bool, sortValueOf func(traffic.Figures) float64, start, end int,
-) (hits []Hit, total int) {
+func (t Table) collect(q Query, sortValueOf func(traffic.Figures) float64, start, end int) (hits []Hit, total int) {
+	byText, byURL := newMatcher(q.Words), searchURL(t.Model.Hosts, q.Words)
 	// Only the matches with a positive sort value, such as a request rate above 0, need sorting.
 	var ranked, unranked []Hit
 	// Without sorting, the matches of earlier pages need only be counted.
 	skipped := 0
-	if sortValueOf == nil {
+	if sortValueOf == nil && len(byURL.routes) == 0 {
 		skipped = start
 	}
 	for _, h := range t.Model.Hosts {
@@ -80,7 +75,7 @@ func (t Table) collect(
 			continue
 		}
 		matchesQuery := func(r *model.Route) bool {
-			if !matches(h, r) {
+			if !byURL.routes[r] && !byText.matches(h, r) {
 				return false
 			}
 			if !q.Troubled {
@@ -97,6 +92,9 @@ func (t Table) collect(
 			total++
 			if sortValueOf != nil {
 				hit.sortValue = sortValueOf(t.trafficOf(hit))
+			}
+			if byURL.routes[r] {
+				hit.sortValue = max(hit.sortValue, byURL.rank)
 			}
 			if hit.sortValue > 0 {
 				ranked = append(ranked, hit)

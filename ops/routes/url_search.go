@@ -2,37 +2,71 @@ package routes
 
 import (
 	"cmp"
+	"math"
 	"net/url"
 	"strings"
 
 	"headgate/gateway/model"
 )
 
-// urlMatcher returns a test for the routes that may serve a URL or a hostname, or nil if text is neither. It ignores precedence and runs
-// no regex, because only the proxy knows which of these routes wins.
-func urlMatcher(text string) func(*model.Host, *model.Route) bool {
+// urlSearch holds the routes that serve a URL or a hostname. Their text need not contain it, as below a wildcard or a prefix.
+type urlSearch struct {
+	routes map[*model.Route]bool
+	// rank is their least sort value. The routes of a URL come first in any order, and those of a hostname first among equals.
+	rank float64
+}
+
+// searchURL finds nothing if text is neither a URL nor a hostname.
+func searchURL(hosts []*model.Host, text string) urlSearch {
 	text = strings.TrimSpace(text)
+	search := urlSearch{routes: map[*model.Route]bool{}, rank: math.SmallestNonzeroFloat64}
+	if strings.Contains(text, "/") {
+		search.rank = math.Inf(1)
+	}
 	if !strings.Contains(text, "://") {
 		text = "//" + text
 	}
 	target, err := url.Parse(text)
 	if err != nil || !strings.Contains(target.Hostname(), ".") {
-		return nil
+		return search
 	}
 	hostname := target.Hostname()
-	return func(h *model.Host, r *model.Route) bool {
-		if h.Name == model.AnyHost || !(Route{Host: h.Name, Listener: h.Listener}).MatchesHost(hostname) {
-			return false
+	for _, wantWildcard := range []bool{false, true} {
+		for _, h := range hosts {
+			isWildcard := strings.HasPrefix(string(h.Name), "*")
+			if isWildcard == wantWildcard && h.Name != model.AnyHost && (Route{Host: h.Name, Listener: h.Listener}).MatchesHost(hostname) {
+				search.addRoutesOf(h, target.Path)
+			}
 		}
-		switch path := r.Match.Path; {
-		case target.Path == "" || path.Type == model.PathRegex:
-			return true
-		case path.Type == model.PathExact:
-			return target.Path == cmp.Or(path.Value, "/")
-		case path.Type == model.PathPrefix:
-			return strings.HasPrefix(target.Path+"/", strings.TrimRight(path.Value, "/")+"/")
-		default:
-			return strings.HasPrefix(target.Path, path.Value)
+		if len(search.routes) > 0 {
+			break
 		}
+	}
+	return search
+}
+
+// addRoutesOf runs no regex and knows no headers. So it adds each route that may win, up to the first that surely matches.
+func (s urlSearch) addRoutesOf(h *model.Host, path string) {
+	for _, r := range h.Routes {
+		if path != "" && !mayMatch(r.Match.Path, path) {
+			continue
+		}
+		s.routes[r] = true
+		if path != "" && r.Match.Path.Type != model.PathRegex && r.Match.When == nil {
+			return
+		}
+	}
+}
+
+func mayMatch(match model.PathMatch, path string) bool {
+	switch match.Type {
+	case model.PathRegex:
+		return true
+	case model.PathExact:
+		return path == cmp.Or(match.Value, "/")
+	case model.PathPrefix:
+		return strings.HasPrefix(path+"/", strings.TrimRight(match.Value, "/")+"/")
+	default:
+		return strings.HasPrefix(path, match.Value)
 	}
 }
