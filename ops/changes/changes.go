@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
+	"headgate/internal/lazyregexp"
 	"headgate/ops/diff"
 	"headgate/sync/reconcile"
 )
@@ -49,9 +50,11 @@ type record struct {
 	// pass is set only for a reload. The daemon updates nginx in a loop, and this is the number of the loop's pass that has reloaded nginx.
 	pass uint64
 	// edits[i] belongs to PushedObjects[i]. Its Pointer is the object's key. Its bodies Before and After are nil if they were not kept.
-	edits     []reconcile.Edit
-	bodyBytes int // the memory that the bodies take
-	glossary  *diff.Glossary
+	edits []reconcile.Edit
+	// allowLists has the bodies of the unchanged IP allow-lists that the edits name, by key.
+	allowLists map[string][]byte
+	bodyBytes  int // the memory that the bodies take
+	glossary   *diff.Glossary
 }
 
 type recordList struct {
@@ -134,6 +137,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	for _, e := range p.Edits {
 		r.addEdit(e)
 	}
+	r.keepAllowLists(p.State)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r.glossary = h.glossaryOf(p)
@@ -182,6 +186,25 @@ func (r *record) addEdit(e reconcile.Edit) {
 	r.bodyBytes += cap(e.Before) + cap(e.After)
 	r.PushedObjects = append(r.PushedObjects, diff.ChangeOf(action, e.Pointer))
 	r.edits = append(r.edits, e)
+}
+
+var allowListName = lazyregexp.New(model.ClientsPrefix + `[0-9a-f]{32}`)
+
+// Routes share their allow-lists, so a route can change from one list to another while the push has neither of them.
+func (r *record) keepAllowLists(state luastate.State) {
+	r.allowLists = map[string][]byte{}
+	for _, e := range r.edits {
+		if isUpstream(e) {
+			continue
+		}
+		for _, name := range slices.Concat(allowListName.FindAll(e.Before, -1), allowListName.FindAll(e.After, -1)) {
+			list := state.Find("setting/" + string(name))
+			if list != nil && r.body(list.Key) == nil && r.bodyBytes+cap(list.Body) <= maxEntryBytes {
+				r.allowLists[list.Key] = list.Body
+				r.bodyBytes += cap(list.Body)
+			}
+		}
+	}
 }
 
 // Pushed objects refer to the settings in nginx.conf only by ID. The glossary lets a diff show the setting instead, such as
@@ -278,5 +301,5 @@ func (r *record) body(key string) []byte {
 		}
 		return e.Before
 	}
-	return nil
+	return r.allowLists[key]
 }

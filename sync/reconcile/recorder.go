@@ -31,6 +31,8 @@ type Push struct {
 	// of the routes that name none.
 	Config  nginxconf.Config
 	Default model.Profile
+	// State has the unchanged objects to which Edits may refer. It is large, so do not keep it.
+	State luastate.State
 }
 
 // Edit has the JSON of one object before and after a push. The JSON may contain secrets, and must not be modified.
@@ -59,7 +61,7 @@ func (l *Loop) prepareHistoryEntry(state luastate.State, delta plan.Delta) (onCo
 	}
 	entry := Push{
 		Time: time.Now(), Objects: len(delta.SetPointers) + len(delta.DeletePointers),
-		Config: l.proxy.applied.Config, Default: l.conf.stored.Default,
+		Config: l.proxy.applied.Config, Default: l.conf.stored.Default, State: state,
 	}
 	addEdit := func(objectName, hash string) {
 		if len(entry.Edits) == maxEdits {
