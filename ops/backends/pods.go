@@ -42,6 +42,8 @@ type Pod struct {
 	State   State  `json:"state"`
 	// Why explains every state but "up".
 	Why string `json:"why,omitempty"`
+	// Checked is set if this host runs active health checks of the pod.
+	Checked bool `json:"checked,omitempty"`
 	// Peer is the proxy's live view of the pod. It is omitted if the pod is not a peer, or if the proxy does not respond.
 	Peer *luapush.PeerView `json:"peer,omitempty"`
 }
@@ -171,7 +173,7 @@ func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snap
 	for i, peer := range u.Peers {
 		endpoint := endpointByIP[peer.Address.Addr()]
 		live := liveByAddress[peer.Address.String()]
-		pod := Pod{Address: peer.Address.String(), Name: endpoint.Pod, Node: endpoint.Node, State: Up, Peer: live}
+		pod := Pod{Address: peer.Address.String(), Name: endpoint.Pod, Node: endpoint.Node, State: Up, Peer: live, Checked: u.Check != nil}
 		switch {
 		case peer.Down && u.Clusters != nil:
 			pod.State = Down

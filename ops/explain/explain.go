@@ -301,7 +301,7 @@ func (e *explainer) addCertificate() {
 	}
 	cert := &Certificate{
 		Subject: leaf.Subject.String(), Names: leaf.DNSNames, NotAfter: leaf.NotAfter,
-		Fits: leaf.VerifyHostname(e.input.urlHost) == nil, Expired: e.Now.After(leaf.NotAfter),
+		Fits: leaf.VerifyHostname(e.input.urlHost) == nil, Expired: e.Now.After(leaf.NotAfter), NotYetValid: e.Now.Before(leaf.NotBefore),
 	}
 	for _, ip := range leaf.IPAddresses {
 		cert.Names = append(cert.Names, ip.String())
@@ -321,6 +321,9 @@ func (e *explainer) addCertificate() {
 	}
 	if cert.Expired {
 		e.addHint("clients will reject the certificate: it expired on %s", cert.NotAfter.UTC().Format(time.DateOnly))
+	}
+	if cert.NotYetValid {
+		e.addHint("clients will reject the certificate: it is not valid before %s", leaf.NotBefore.UTC().Format(time.RFC3339))
 	}
 }
 

@@ -185,6 +185,7 @@ type Certificate struct {
 	Names    []string  `json:"names"`
 	NotAfter time.Time `json:"notAfter"`
 	// Fits reports whether the certificate is valid for the hostname of the URL.
-	Fits    bool `json:"fits"`
-	Expired bool `json:"expired"`
+	Fits        bool `json:"fits"`
+	Expired     bool `json:"expired"`
+	NotYetValid bool `json:"notYetValid,omitempty"`
 }

@@ -1164,6 +1164,7 @@ export interface ExplainCertificate {
   notAfter: string;
   fits: boolean;
   expired: boolean;
+  notYetValid?: boolean;
 }
 
 export interface ExplainExplanation {
@@ -1552,6 +1553,7 @@ export interface OverviewEdgeHost {
   state: string;
   drained?: boolean;
   reason?: string;
+  openConnections?: number;
   grade?: GradeAssessment;
   since?: string;
   owns: number;
@@ -1640,6 +1642,7 @@ export interface PeersPod {
   cluster?: string;
   state: string;
   why?: string;
+  checked?: boolean;
   peer?: LuapushPeerView;
 }
 
@@ -2058,6 +2061,7 @@ export interface SpeakerVIPStatus {
   becameActive: number;
   views: SpeakerView[] | null;
   keepsConnections?: boolean;
+  announcing?: boolean;
   ownerSince?: string;
   foreign?: string;
   foreignAt?: string;
@@ -2099,6 +2103,7 @@ export interface TrafficGroupTraffic {
   busiest: TrafficRouteFigures[] | null;
   failing: TrafficRouteFigures[] | null;
   failures?: FailureSummary[];
+  streaks?: FailureSummary[];
 }
 
 export interface TrafficHostTraffic {
@@ -2140,4 +2145,5 @@ export interface TrafficTraffic {
   busiest: TrafficRouteFigures[] | null;
   failing: TrafficRouteFigures[] | null;
   failures?: FailureSummary[];
+  streaks?: FailureSummary[];
 }

@@ -15,6 +15,8 @@ interface Input<Name extends keyof Api> {
 }
 
 const pollMs = 3000;
+/** A healthy daemon waits up to 1.5 s for another host. */
+const patienceMs = 2000;
 const pollTimeoutMs = 15_000;
 
 export class ApiError extends Error {
@@ -52,6 +54,8 @@ export interface Live<T> {
   error?: string;
   /** That of the last question: 0 if it got no answer. */
   status?: number;
+  /** The answer to the current question is overdue. */
+  waiting?: boolean;
 }
 
 /** Asks now, and every few seconds while the page is visible. */
@@ -72,7 +76,9 @@ export function useLive<Name extends keyof Api & `GET ${string}`>(name: Name, in
       const mine = new AbortController();
       current = mine;
       timer = window.setTimeout(() => mine.abort(), pollTimeoutMs);
+      const overdue = window.setTimeout(() => setLive((last) => ({ ...last, waiting: true })), patienceMs);
       const answer = await call(name, JSON.parse(question), mine.signal).catch((error: ApiError) => error);
+      clearTimeout(overdue);
       if (current !== mine) return;
       current = undefined;
       if (!(answer instanceof ApiError)) answered.current = question;

@@ -6,14 +6,14 @@ import { Keys, useKeys } from "./keys";
 import { linkTo, replaceParams, usePlace } from "./location";
 import { Page, sections } from "./pages";
 import { SignIn } from "./pages/sign-in";
-import { Badge, Failure, Moment, Notice } from "./parts/basics";
+import { Badge, Failure, Moment, Notice, Tags } from "./parts/basics";
 import { ConfirmProvider } from "./parts/confirm";
 import { toggleTheme } from "./theme";
 import { rememberView } from "./wanted-view";
 
 export function App() {
   const { page, params } = usePlace();
-  const { data, error, status } = useLive("GET /overview", page === "" && params.host ? { query: { host: params.host } } : {});
+  const { data, error, status, waiting } = useLive("GET /overview", page === "" && params.host ? { query: { host: params.host } } : {});
   const hadSession = useRef(false);
   hadSession.current ||= status === 200;
   useLayoutEffect(() => {
@@ -24,10 +24,23 @@ export function App() {
     if (status === 400 && page === "" && params.host) replaceParams({ host: undefined, unknownHost: params.host });
   }, [status, page, params.host]);
   if (status === 401) return <SignIn />;
-  return <Frame overview={data} error={error} away={status === 0} />;
+  return <Frame overview={data} error={error} away={status === 0} waiting={!!waiting} />;
 }
 
-function Frame({ overview, error, away }: { overview: OverviewOverview | undefined; error: string | undefined; away: boolean }) {
+interface Daemon {
+  overview: OverviewOverview | undefined;
+  error: string | undefined;
+  away: boolean;
+  waiting: boolean;
+}
+
+function Connection({ overview, away, waiting }: Omit<Daemon, "error">) {
+  if (away) return <Badge tone="bad">offline</Badge>;
+  if (waiting) return <Badge tone="warn">waiting for the daemon</Badge>;
+  return overview ? <Badge tone="good">live</Badge> : null;
+}
+
+function Frame({ overview, error, away, waiting }: Daemon) {
   const place = usePlace();
   const session = useLive("GET /session").data;
   const [help, setHelp] = useState(false);
@@ -59,7 +72,8 @@ function Frame({ overview, error, away }: { overview: OverviewOverview | undefin
           ))}
         </nav>
         <div class="row">
-          {away ? <Badge tone="bad">offline</Badge> : overview && <Badge tone="good">live</Badge>}
+          <Connection overview={overview} away={away} waiting={waiting} />
+          <Tags words={session && [session.role]} />
           <button type="button" onClick={toggleTheme}>
             Theme
           </button>
@@ -80,10 +94,12 @@ function Frame({ overview, error, away }: { overview: OverviewOverview | undefin
           error={signOut.error && `You are still signed in. ${signOut.error} Sign out again later, or delete this site's cookies.`}
         />
         <Failure error={error} />
+        {session && <UsedLink role={session.role} />}
         {place.params.unknownHost && (
           <Notice tone="warn">The group has no traffic statistics of a host named “{place.params.unknownHost}”.</Notice>
         )}
         {away ? <DaemonAway since={overview?.time} /> : overview && <SourceAway source={overview.source} />}
+        {overview && showsRequests(place.page) && <OnlyThisHost overview={overview} />}
         <Page {...place} overview={overview} away={away} />
       </main>
       {help && <Keys onClose={() => setHelp(false)} />}
@@ -98,6 +114,32 @@ function useReloadAfterUpgrade(version: string | undefined) {
     first.current ??= version;
     if (version && version !== first.current) location.reload();
   }, [version]);
+}
+
+/** A used link leaves an existing session as it is, which may have another role than the link. */
+function UsedLink({ role }: { role: string }) {
+  const [wasUsed] = useState(() => new URLSearchParams(location.search).get("login") === "expired");
+  useLayoutEffect(() => {
+    if (wasUsed) history.replaceState(null, "", location.pathname + location.hash);
+  }, [wasUsed]);
+  return wasUsed ? <Notice tone="warn">That link has been used, or has expired. You are still signed in as {role}.</Notice> : null;
+}
+
+const showsRequests = (page: string) => /^(routes|routes\/one|services.*|ask)$/.test(page);
+
+/** Unlike the overview, the other pages do not ask the group. On a standby, they would look calm during any outage. */
+function OnlyThisHost({ overview: { host, hosts, groupTraffic } }: { overview: OverviewOverview }) {
+  const others = hosts?.filter((h) => !h.self) ?? [];
+  const withRequests = others.filter(({ name }) => groupTraffic?.hosts?.some((h) => h.name === name && h.now.requests > 0));
+  const active = (withRequests.length > 0 ? withRequests : others.filter((h) => h.owns > 0)).map((h) => h.name);
+  if (active.length === 0) return null;
+  const isStandby = !hosts?.some((h) => h.self && h.owns > 0);
+  return (
+    <Notice tone={isStandby ? "warn" : "idle"}>
+      This page counts only the requests and failures of {host}. {isStandby ? "The traffic goes to" : "Traffic also goes to"}{" "}
+      <strong>{active.join(", ")}</strong>. <a href={linkTo("")}>The overview</a> covers the whole group.
+    </Notice>
+  );
 }
 
 function DaemonAway({ since }: { since: string | undefined }) {

@@ -39,3 +39,14 @@ export function usePlace(): Place {
   }, []);
   return place;
 }
+
+/** The browser restores the position after Back at once, while a list is still empty. So the position is saved in the history. */
+export function rememberScrolling() {
+  addEventListener("click", () => history.replaceState({ scrollY }, ""), { capture: true });
+}
+
+export function useRestoredScrolling(hasContent: boolean) {
+  useLayoutEffect(() => {
+    if (hasContent && history.state?.scrollY) scrollTo(0, history.state.scrollY);
+  }, [hasContent]);
+}

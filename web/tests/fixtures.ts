@@ -40,7 +40,7 @@ export function runFirstPod() {
   test.afterAll(() => new Promise((closed) => pod.close(closed)));
 }
 
-export const row = (page: Page, text: string) => page.locator("tbody tr", { hasText: text });
+export const row = (page: Page, text: string | RegExp) => page.locator("tbody tr", { hasText: text });
 export const card = (page: Page, name: string) => page.getByRole("region", { name, exact: true });
 export const follow = (page: Page, name: string) => page.getByRole("link", { name, exact: true }).first().click();
 

@@ -69,8 +69,8 @@ policy = subject
 commonName = supplied
 `;
 
-/** Issues a certificate with a lifetime of at least 90 days, which ends in `days`. Of OpenSSL's commands, only `ca` can backdate one. */
-function issue(host: string, days: number, issuer: string) {
+/** Issues a certificate that begins in `fromDay` days, and ends in `days`. Of OpenSSL's commands, only `ca` can backdate one. */
+function issue(host: string, fromDay: number, days: number, issuer: string) {
   using folder = mkdtempDisposableSync(join(tmpdir(), "certificate-"));
   const cwd = folder.path;
   const openssl = (words: string, ...more: string[]) =>
@@ -80,13 +80,14 @@ function issue(host: string, days: number, issuer: string) {
   writeFileSync(join(cwd, "index"), "");
   const newKey = "req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out request";
   openssl(`${newKey} -addext subjectAltName=DNS:${host}`, "-subj", `/CN=${issuer}`);
-  const validity = `-startdate ${inDays(Math.min(0, days - 90))} -enddate ${inDays(days)}`;
+  const validity = `-startdate ${inDays(fromDay)} -enddate ${inDays(days)}`;
   const certificate = openssl(`ca -batch -config ca.conf -selfsign -keyfile key -in request -notext ${validity}`);
   return { certificate, key: readFileSync(join(cwd, "key"), "utf8") };
 }
 
-export function secret(name: string, days: number, issuer = "Example CA") {
-  const { key, certificate } = issue(`${name}.example.com`, days, issuer);
+/** By default, the certificate has a lifetime of at least 90 days. */
+export function secret(name: string, days: number, issuer = "Example CA", fromDay = Math.min(0, days - 90)) {
+  const { key, certificate } = issue(`${name}.example.com`, fromDay, days, issuer);
   return {
     apiVersion: "v1",
     kind: "Secret",

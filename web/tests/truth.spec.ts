@@ -214,7 +214,7 @@ test("a reload lists the routes that it closes, and absent VIPs are not known", 
   await follow(page, "Overview");
   gateway.configure({ vip, policies: [{ use: "shop/absent" }] });
   await page.getByRole("button", { name: "Reload" }).press("Enter");
-  await expect(page.getByRole("dialog")).toContainText(/would close 1 route.*old\.example\.com/s);
+  await expect(page.getByRole("dialog")).toContainText(/will be refused.*shop\/absent.*1 route.*old\.example\.com/s);
   await confirm(page, "bad", "shop/absent");
   await hurry(page);
   await follow(page, "Routes");

@@ -79,7 +79,7 @@ func (v TopView) limitRows(n int) int {
 
 func (v TopView) printAttentionItems(w io.Writer, o overview.Overview) {
 	if len(o.Attention) == 0 {
-		fmt.Fprintln(w, "Nothing needs attention.")
+		fmt.Fprintln(w, "Nothing needs attention"+ifElse(o.Traffic.Unavailable == "", ".", ", but requests are not counted."))
 	}
 	shown := v.limitRows(len(o.Attention))
 	for _, a := range o.Attention[:shown] {

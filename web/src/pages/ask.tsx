@@ -4,7 +4,7 @@ import type { DifferenceReport, ExplainExplanation } from "../api.gen";
 import { parseRequest, type Question } from "../curl";
 import { count } from "../format";
 import { linkTo } from "../location";
-import { Card, Failure, Heading, Notice } from "../parts/basics";
+import { Card, Failure, Heading, Moment, Notice } from "../parts/basics";
 import { useIsAdmin } from "../parts/confirm";
 import { Diff, whyReload } from "../parts/diff";
 import { Problems } from "../parts/problems";
@@ -42,14 +42,14 @@ async function explain(request: string, client: string, omittedBefore?: string) 
   const omitted = omittedBefore ?? (names?.length ? `the headers ${names.join(", ")}` : undefined);
   const link = linkTo("ask", { request: requestForLink(question), client, omitted });
   if (location.hash.startsWith(linkTo("ask"))) history.replaceState(null, "", link);
-  return answer;
+  return { explanation: answer, time: new Date().toISOString() };
 }
 
 function Explain({ params }: View) {
   const [request, setRequest] = useState("");
   const [client, setClient] = useState("");
   const [omitted, setOmitted] = useState<string>();
-  const [{ busy, data, error }, start] = useTask<ExplainExplanation>();
+  const [{ busy, data, error }, start] = useTask<{ explanation: ExplainExplanation; time: string }>();
   useLayoutEffect(() => {
     const { request, client = "" } = params;
     if (!request) return;
@@ -96,7 +96,14 @@ function Explain({ params }: View) {
       {omitted && (
         <Notice tone="warn">The link leaves out {omitted}, so another rule may answer. Complete the request with curl's options.</Notice>
       )}
-      {data && <Explanation explanation={data} />}
+      {data && (
+        <>
+          <p class="soft">
+            This answer is from <Moment time={data.time} />. Press Explain to renew it.
+          </p>
+          <Explanation explanation={data.explanation} />
+        </>
+      )}
     </div>
   );
 }

@@ -106,7 +106,7 @@ const columns: Column<Certificate>[] = [
       </>
     ),
   },
-  { title: "Issuer", cell: (c) => c.issuer },
+  { title: "Issuer", cell: (c) => <span class="words">{c.issuer}</span> },
 ];
 
 export function Certificates({ params }: View) {

@@ -16,6 +16,7 @@ function lacksPassword({ untested, request }: ExplainExplanation): boolean {
 
 function certificateFault({ certificate }: ExplainExplanation): string | undefined {
   if (certificate?.expired) return "has expired";
+  if (certificate?.notYetValid) return "is not valid yet";
   return certificate && !certificate.fits ? "is not valid for this host" : undefined;
 }
 
@@ -67,7 +68,7 @@ function Handshake({ certificate: c }: { certificate: ExplainCertificate }) {
   return (
     <Step name="Certificate">
       <a href={linkTo("certificates", { q: c.id })}>{c.id}</a> until {utcDay(c.notAfter)} {c.expired && <Badge tone="bad">expired</Badge>}{" "}
-      {!c.fits && <Badge tone="bad">not valid for this host</Badge>}
+      {c.notYetValid && <Badge tone="bad">not valid yet</Badge>} {!c.fits && <Badge tone="bad">not valid for this host</Badge>}
     </Step>
   );
 }

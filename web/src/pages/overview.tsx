@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import type { OverviewAttention, OverviewEdgeHost, OverviewOverview, TrafficGroupTraffic, TrafficRouteFigures } from "../api.gen";
 import { count, plural, rate } from "../format";
 import { linkTo } from "../location";
-import { Accept, Drain, LogLevel, Reload, Undrain } from "../parts/actions";
+import { Accept, Drain, LogLevel, OpenConnections, Reload, Undrain } from "../parts/actions";
 import { Badge, Card, Command, Heading, Message, Notice, Since, Tags, type Tone } from "../parts/basics";
 import { Charts } from "../parts/charts";
 import { Clusters } from "../parts/clusters";
@@ -15,8 +15,16 @@ import { NoVips, ownerColumns } from "./vips";
 const fewItems = 3;
 const fewRows = 6;
 
-function verdict({ attention, moreAttention }: OverviewOverview) {
-  if (!attention?.length) return <Badge tone="good">Nothing needs attention</Badge>;
+/** The failures of each route are lost in a restart, and are judged over half a minute. */
+const warmUpMs = 30_000;
+
+function verdict({ attention, moreAttention, traffic, groupTraffic, time, started }: OverviewOverview) {
+  if (!attention?.length) {
+    if ((groupTraffic ?? traffic).unavailable) return <Badge tone="idle">Nothing needs attention, but requests are not counted</Badge>;
+    if (Date.parse(time) - Date.parse(started) < warmUpMs)
+      return <Badge tone="idle">The daemon has just started, and knows of no issue yet</Badge>;
+    return <Badge tone="good">Nothing needs attention</Badge>;
+  }
   const n = attention.length + moreAttention;
   return (
     <Badge tone={attention.some((a) => a.severity === "critical") ? "bad" : "warn"}>
@@ -32,7 +40,7 @@ function details({ topic, subject }: OverviewAttention): string | undefined {
     certificate: "certificates",
     route: /^[^/]+$/.test(subject) ? "routes" : "routes/problems",
   };
-  return pages[topic] && linkTo(pages[topic], { q: subject });
+  return pages[topic] && linkTo(pages[topic], { q: subject, sort: pages[topic] === "routes" ? "errors" : undefined });
 }
 
 function Attention({ overview: { attention, moreAttention, host } }: { overview: OverviewOverview }) {
@@ -74,11 +82,11 @@ function Attention({ overview: { attention, moreAttention, host } }: { overview:
 const tones: Record<string, Tone> = { ok: "good", "needs attention": "warn", degraded: "warn", drained: "idle" };
 
 /** Shows the state in the words of `headgate status`. A lowered grade follows, because it explains why addresses move. */
-function hostHealth({ grade, state, reason }: OverviewEdgeHost) {
+function hostHealth({ grade, state, reason, openConnections }: OverviewEdgeHost) {
   const reasons = grade?.reasons?.map(({ message, detail }) => (detail ? `${message} (${detail})` : message));
   return (
     <>
-      <Badge tone={tones[state] ?? "bad"}>{state}</Badge>{" "}
+      <Badge tone={tones[state] ?? "bad"}>{state}</Badge> <OpenConnections count={openConnections} />{" "}
       <span class="soft">
         <Message text={reasons ? `grade ${grade?.grade}: ${reasons.join("; ")}` : (reason ?? "")} />
       </span>
@@ -96,7 +104,7 @@ const hostColumns: Column<OverviewEdgeHost>[] = [
     ),
   },
   { title: "Health", cell: hostHealth },
-  { title: "Since", number: true, cell: (h) => <Since time={h.since} /> },
+  { title: "Started or lost", number: true, cell: (h) => <Since time={h.since} /> },
   { title: "VIPs", number: true, cell: (h) => h.owns },
 ];
 
@@ -145,6 +153,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
   const traffic = group ?? overview.traffic;
   const all = group ? "All on this host" : "All";
   const drained = hosts?.[0]?.drained;
+  const noneOf = (what: string) => (traffic.unavailable ? "Requests are not counted." : `No ${what} in the last half minute.`);
   return (
     <>
       <Heading title={away ? "The last good state" : verdict(overview)}>
@@ -189,15 +198,10 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
       </div>
       <div class="columns pairs">
         <Card title="Busiest routes" aside={<a href={linkTo("routes", { sort: "rate" })}>{all}</a>}>
-          <Table
-            rows={traffic.busiest?.slice(0, fewRows)}
-            columns={routeColumns}
-            id={routeId}
-            empty="No requests in the last half minute."
-          />
+          <Table rows={traffic.busiest?.slice(0, fewRows)} columns={routeColumns} id={routeId} empty={noneOf("requests")} />
         </Card>
         <Card title="Failing routes" aside={<a href={linkTo("routes", { sort: "errors" })}>{all}</a>}>
-          <Table rows={traffic.failing?.slice(0, fewRows)} columns={routeColumns} id={routeId} empty="No errors in the last half minute." />
+          <Table rows={traffic.failing?.slice(0, fewRows)} columns={routeColumns} id={routeId} empty={noneOf("errors")} />
         </Card>
       </div>
       <Failures failures={traffic.failures?.slice(0, fewRows)} />

@@ -58,19 +58,31 @@ export function Services({ params }: View) {
   );
 }
 
-const tones: Record<string, Tone> = { up: "good", down: "bad", ejected: "bad", unused: "warn", "not ready": "warn" };
+const tones: Record<string, Tone> = { down: "bad", ejected: "bad", unused: "warn", "not ready": "warn" };
 
-export function PodState({ pod: { state, why, peer } }: { pod: PeersPod }) {
-  const answersInMs = peer?.latencyMs || peer?.ewmaMs;
+/** A pod that fails keeps the samples from before, so its time would mislead. */
+function responseMs({ state, peer }: PeersPod): number | undefined {
+  return state === "down" || state === "ejected" || peer?.failures ? undefined : peer?.latencyMs || peer?.ewmaMs || undefined;
+}
+
+/** "up" only means that the pod gets requests. Without a response or a health check, a dead pod looks the same. */
+function judge(pod: PeersPod): { tone: Tone; doubt?: string } {
+  if (pod.state !== "up") return { tone: tones[pod.state] ?? "idle" };
+  if (pod.peer?.failures || (pod.peer?.lastError && !responseMs(pod))) return { tone: "warn" };
+  return pod.checked || responseMs(pod) ? { tone: "good" } : { tone: "idle", doubt: "this host has no recent sign of life from it" };
+}
+
+export function PodState({ pod }: { pod: PeersPod }) {
+  const { state, why, peer } = pod;
+  const { tone, doubt } = judge(pod);
   const notes = [
-    why,
+    why ?? doubt,
     peer?.lastError && `last error: ${peer.lastError.reason}, ${peer.lastError.secondsAgo} s ago`,
     peer && peer.share < 1 && `slow start: ${percent(peer.share)} of its share`,
-    answersInMs && `answers in ${latency(answersInMs)}`,
   ];
   return (
     <>
-      <Badge tone={tones[state] ?? "idle"}>{state}</Badge>{" "}
+      <Badge tone={tone}>{state}</Badge>{" "}
       <span class="soft">
         <Message text={notes.filter(Boolean).join("; ")} />
       </span>
@@ -89,6 +101,14 @@ const podColumns: Column<PeersPod>[] = [
   },
   { title: "Node", cell: (pod) => pod.node },
   { title: "State", cell: (pod) => <PodState pod={pod} /> },
+  {
+    title: "Answers in",
+    number: true,
+    cell: (pod) => {
+      const ms = responseMs(pod);
+      return ms ? latency(ms) : <span class="soft">{none}</span>;
+    },
+  },
   number("In flight", ({ peer }) => (peer?.inFlightUnknown ? undefined : peer?.inFlight)),
   number("Weight", (pod) => pod.peer?.weight),
   number("Failures in a row", (pod) => pod.peer?.failures),

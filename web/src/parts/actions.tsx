@@ -1,6 +1,7 @@
 import { call } from "../api";
 import type { AdminReconfiguration, OverviewOverview, OverviewVIP } from "../api.gen";
 import { plural } from "../format";
+import { Badge } from "./basics";
 import { ConfirmButton, type Outcome } from "./confirm";
 
 function drainEffect({ host, hosts, vips }: OverviewOverview): string {
@@ -16,9 +17,19 @@ function drainEffect({ host, hosts, vips }: OverviewOverview): string {
 /** A drain also succeeds if VIPs stay because no other host can serve them. Only a host that is known to own none may be stopped. */
 async function drain(): Promise<Outcome> {
   const { message = "Drained." } = await call("POST /drain");
-  const status = await call("GET /vips").catch(() => undefined);
-  const ownsNone = status && !status.vips?.some((vip) => vip.owner === status.host);
-  return { text: message, tone: ownsNone ? "good" : "warn" };
+  const self = (await call("GET /overview").catch(() => undefined))?.hosts?.[0];
+  if (self?.openConnections) {
+    return { text: `${message}\n${stillOpen(self.openConnections)}. The list of edge hosts shows when they have ended.`, tone: "warn" };
+  }
+  return { text: message, tone: self?.owns === 0 ? "good" : "warn" };
+}
+
+const stillOpen = (count: number) => `${plural(count, "connection")} ${count === 1 ? "is" : "are"} still open`;
+
+/** Shows whether stopping a drained host would cut clients off. */
+export function OpenConnections({ count }: { count: number | null | undefined }) {
+  if (typeof count !== "number") return null;
+  return count > 0 ? <Badge tone="warn">{stillOpen(count)}</Badge> : <Badge tone="good">no connection is open</Badge>;
 }
 
 export function Drain({ overview }: { overview: OverviewOverview }) {
@@ -75,7 +86,12 @@ function closedRoutes(verb: string, { closed = [], closedCount = 0 }: AdminRecon
 }
 
 async function previewReload(): Promise<Outcome | undefined> {
-  const text = closedRoutes("would close", await call("GET /reload"));
+  const preview = await call("GET /reload");
+  if (preview.missingPolicies) {
+    const refusal = `The reload will be refused, because there is no EdgePolicy ${preview.missingPolicies.join(" or ")}.`;
+    return { text: `${refusal}\n${closedRoutes("would otherwise close", preview)}`, tone: "warn" };
+  }
+  const text = closedRoutes("would close", preview);
   return text ? { text, tone: "warn" } : undefined;
 }
 

@@ -3,10 +3,10 @@ import { latency, none, percent, rate } from "../format";
 import { Badge } from "./basics";
 import type { Column } from "./table";
 
-/** The histogram reaches from 5 ms to 600 s; beyond that only the bound is known. */
+/** The histogram reaches from 5 ms to 600 s; beyond that only the bound is known. Within a bucket, only the first digit means anything. */
 export function quantile(ms: number): string {
   if (ms <= 5) return "<5 ms";
-  return ms >= 600_000 ? ">600 s" : latency(ms);
+  return ms >= 600_000 ? ">600 s" : `~${latency(Number(ms.toPrecision(1)))}`;
 }
 
 function Errors({ share }: { share: number }) {

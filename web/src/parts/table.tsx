@@ -1,6 +1,6 @@
 import type { ComponentChildren } from "preact";
 import { count } from "../format";
-import { type Place, replaceParams } from "../location";
+import { type Place, replaceParams, useRestoredScrolling } from "../location";
 import { Empty } from "./basics";
 
 export interface Column<Row> {
@@ -54,6 +54,7 @@ export const paging = (params: Place["params"]) => ({
 });
 
 export function PagedTable<Row>({ page, params, ...layout }: Layout<Row> & View & { page: { items: Row[]; total: number } | undefined }) {
+  useRestoredScrolling(!!page);
   if (!page) return <Empty>No data yet.</Empty>;
   const { offset, limit } = paging(params);
   const turnTo = (first: number) => {
