@@ -29,8 +29,8 @@ func TestTheErrorOfAHookSaysWhatHappened(t *testing.T) {
 func TestMetadataSaysWhetherAMemberHasAHook(t *testing.T) {
 	const defaultHeartbeatPort = 7947
 	for meta, lacksHook := range map[string]bool{
-		"vip=7947 policies 192.0.2.1":      true,
-		"vip=7947 policies hook 192.0.2.1": false,
+		"vip=7947 192.0.2.1":      true,
+		"vip=7947 hook 192.0.2.1": false,
 		"":                                 false, // without metadata, the host may have a hook, so a drain must wait for that hook
 	} {
 		if got := parseMember(gossip.Member{Meta: []byte(meta)}, defaultHeartbeatPort).lacksHook; got != lacksHook {

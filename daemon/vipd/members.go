@@ -58,7 +58,7 @@ type member struct {
 const forgetAfter = 10 * time.Minute
 
 // metadataPrefix begins a host's gossip metadata, which is a short text that gossip delivers to all other hosts. An example is
-// "vip=7947 policies 192.0.2.1 fe80::1". It has the heartbeat port, then feature flags, and then the host's own addresses on the VIPs'
+// "vip=7947 hook 192.0.2.1 fe80::1". It has the heartbeat port, then feature flags, and then the host's own addresses on the VIPs'
 // networks. Hosts ignore words that they do not know.
 const metadataPrefix = "vip="
 
@@ -66,7 +66,7 @@ const metadataPrefix = "vip="
 const metadataInterval = 10 * time.Second
 
 func (m *members) publishMetadata() {
-	text := metadataPrefix + strconv.Itoa(int(m.heartbeatPort)) + " " + gossip.KnowsPolicies
+	text := metadataPrefix + strconv.Itoa(int(m.heartbeatPort))
 	if m.dsrManager != nil {
 		text = strings.TrimSpace(text + " " + m.dsrManager.Metadata())
 	}

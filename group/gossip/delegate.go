@@ -15,15 +15,14 @@ import (
 // not block, and must copy any data that they keep.
 type delegate struct{ g *Gossip }
 
-// memberlist gossips a few bytes of metadata for each node (edge host). They have four parts:
+// memberlist gossips a few bytes of metadata for each node (edge host). They have three parts:
 //  1. metaVersion (1 byte)
 //  2. the instance number, which each process draws at random (8 bytes)
 //  3. the bytes that the caller has given to Gossip.SetMeta, followed by leavingMetaSuffix during a shutdown
-//  4. tlsMetaSuffix
 const (
 	metaVersion     = 1
 	metaHeaderBytes = 1 + 8
-	// Release 1.0 uses TLS only with a member whose metadata ends with tlsMetaSuffix.
+	// Release 1.1 appends tlsMetaSuffix to its metadata. It has no meaning.
 	tlsMetaSuffix = " tls"
 	// leavingMetaSuffix is needed because memberlist does not tell its delegate whether a node has left or died.
 	leavingMetaSuffix = " bye"
@@ -35,7 +34,6 @@ func (d *delegate) NodeMeta(limit int) []byte {
 	if d.g.leaving.Load() {
 		b = append(b, leavingMetaSuffix...)
 	}
-	b = append(b, tlsMetaSuffix...)
 	return b[:min(len(b), limit)]
 }
 
@@ -81,7 +79,7 @@ func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.updateMember(n) }
 
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	name := n.Name
-	leftGracefully := bytes.HasSuffix(n.Meta, []byte(leavingMetaSuffix+tlsMetaSuffix))
+	leftGracefully := bytes.HasSuffix(bytes.TrimSuffix(n.Meta, []byte(tlsMetaSuffix)), []byte(leavingMetaSuffix))
 	d.g.mu.Lock()
 	delete(d.g.members, name)
 	d.g.removeLink(name)

@@ -150,9 +150,6 @@ type Member struct {
 	Meta    []byte         `json:"meta,omitempty"`
 }
 
-// KnowsPolicies is a word in a host's Meta. `headgate doctor` of release 1.0 warns about a member that lacks it.
-const KnowsPolicies = "policies"
-
 // Gossip is this host's membership in the group. It is safe for concurrent use.
 type Gossip struct {
 	cfg            Config

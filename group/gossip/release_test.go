@@ -1,11 +1,8 @@
 package gossip
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
-	"io"
-	"net"
 	"testing"
 
 	"github.com/hashicorp/memberlist"
@@ -59,20 +56,4 @@ func TestMemberMetadataOfThePreviousRelease(t *testing.T) {
 // The daemon learns the members from the VIP process, which may not have been restarted since an upgrade.
 func TestStatusOfThePreviousRelease(t *testing.T) {
 	samples.DecodeMessages[Status](t, samples.Previous.Path("status.txt"), "response")
-}
-
-// The previous release cannot join a host that fails either of these two checks.
-func TestThePreviousReleaseIsToldToUseTLS(t *testing.T) {
-	h := startHost(t, hostSpec{name: "a", secret: NewSecret()})
-	if meta := (&delegate{h.Gossip}).NodeMeta(memberlist.MetaMaxSize); !bytes.HasSuffix(meta, []byte(" tls")) {
-		t.Errorf("the metadata is %q", meta)
-	}
-	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", h.Address().String())
-	must(t, err)
-	defer conn.Close()
-	_, err = io.WriteString(conn, "HGK1")
-	must(t, err)
-	if reply, err := io.ReadAll(conn); err != nil || len(reply) != 16 || !bytes.HasPrefix(reply, []byte("TLS3")) {
-		t.Errorf("the reply is %q, %v", reply, err)
-	}
 }

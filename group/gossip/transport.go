@@ -146,12 +146,6 @@ const (
 	labelOffset = 2
 )
 
-// Release 1.0 sends versionProbe before each hello, and uses TLS only if the 16 bytes of the reply begin with "TLS3".
-const (
-	versionProbe = "HGK1"
-	versionReply = "TLS3............"
-)
-
 func (t *transport) dispatch(conn net.Conn) {
 	finished := make(chan struct{})
 	defer close(finished)
@@ -165,11 +159,6 @@ func (t *transport) dispatch(conn net.Conn) {
 	head, err := readHeader(conn)
 	if err != nil {
 		_ = conn.Close() // a port scan, or a peer that has disconnected
-		return
-	}
-	if string(head) == versionProbe {
-		_, _ = io.WriteString(conn, versionReply) // after a failure, the client tries again
-		_ = conn.Close()
 		return
 	}
 	if head[0] == tlsHandshakeByte {
@@ -192,7 +181,7 @@ func readHeader(conn net.Conn) ([]byte, error) {
 	if err := conn.SetReadDeadline(time.Now().Add(headerTimeout)); err != nil {
 		return nil, fmt.Errorf("set a deadline: %w", err)
 	}
-	head := make([]byte, len(versionProbe))
+	head := make([]byte, labelOffset)
 	if _, err := io.ReadFull(conn, head); err != nil {
 		return nil, fmt.Errorf("read: %w", err)
 	}

@@ -201,7 +201,7 @@ const (
 	flagDraining
 	flagLeaving
 	flagLongLifetime
-	flagSupportsRing // always set, because release 1.0 forms no ring with a host that lacks it
+	_ // reserved, because release 1.1 always sets it
 	flagRingEnabled
 )
 
@@ -267,7 +267,7 @@ func (msg *message) encode() []byte {
 }
 
 func (msg *message) flags() byte {
-	f := byte(flagSupportsRing)
+	var f byte
 	for _, bit := range []struct {
 		set  bool
 		flag byte

@@ -75,15 +75,6 @@ const (
 	Stopped       Reason = "stopped"         // this process is shutting down
 )
 
-// Reasons lists all reasons, for the series of a metric.
-func Reasons() []Reason {
-	return []Reason{
-		Adopted, Vacant, OwnerReleased, OwnerCrashed, OwnerSilent, OwnerUnready, HandedOver, Joined, Started, HigherTerm, LowerRank,
-		DeafRival, RivalAnswers,
-		ProxyNotReady, LinkDown, KernelRefused, Released, Stalled, Stopped,
-	}
-}
-
 // Transition is one change of state of one VIP.
 type Transition struct {
 	VIP      string        `json:"vip"`

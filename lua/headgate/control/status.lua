@@ -97,8 +97,6 @@ function _M.new(deps, http)
             nginxVersion = deps.nginx_version, masterPid = deps.master_pid(),
             dict = { capacity = dict:capacity(), free = dict:free_space() },
             pusher = meta:get("pusher") or "", -- the ID of the process that sent the last update
-            -- Without this flag, a daemon of release 1.0 would copy large access checks into each route.
-            storedChecks = true,
             classes = read_classes(),
             workerCrashes = crash_count, lastCrashMs = last_crash_ms,
         })

@@ -11,7 +11,7 @@ import (
 // An upgrade leaves nginx running, so the new daemon talks to the Lua code of the earlier release until the next reload.
 func TestResponsesOfThePreviousRelease(t *testing.T) {
 	file := samples.Previous.Path("responses.txt")
-	// Only the daemon of the previous release reads storedChecks.
+	// The previous release sends storedChecks, which no daemon since then reads.
 	state := samples.Messages(t, file, "state")[0]
 	samples.Decode[State](t, bytes.Replace(state, []byte(`,"storedChecks":true`), nil, 1))
 	samples.DecodeMessages[Resources](t, file, "resources")

@@ -7,14 +7,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// release07 is the newest release that must be stopped before an upgrade.
-var release07 = release{"6cf5b843907178fb8a4bbed604c9ea4360f86d0e", "0.7.0+1799071611.g6cf5b8439071"}
+// release10 is the newest release that must be stopped before an upgrade.
+var release10 = release{"c31fe1ec6de43dc099e856e4a18e31044b26f290", "1.0.0+1799143348.gc31fe1ec6de4"}
 
-// runWithRelease07 is like runInOwnProcess, and adds the packages of release07 to the child's lab.
+// runWithRelease10 is like runInOwnProcess, and adds the packages of release10 to the child's lab.
 // The parent builds them, because the child has no network.
-func runWithRelease07(t *testing.T) bool {
+func runWithRelease10(t *testing.T) bool {
 	t.Helper()
-	dir, err := baseLab.packagesOf(t.Context(), release07)
+	dir, err := baseLab.packagesOf(t.Context(), release10)
 	product.Must(t, err)
 	if runInOwnProcess(t) {
 		return true
@@ -24,14 +24,14 @@ func runWithRelease07(t *testing.T) bool {
 }
 
 func TestTheDebReplacesAnOldReleaseOnlyAfterAStop(t *testing.T) {
-	if runWithRelease07(t) {
+	if runWithRelease10(t) {
 		return
 	}
 	l := currentLab()
 	l.indexRepository(t)
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge9", 29), newHost(t, l, "edge10", 30)}}
 	startUDPEcho(t)
-	p.configure(t, release07.version)
+	p.configure(t, release10.version)
 	install := "export DEBIAN_FRONTEND=noninteractive; " + installCommand(newVersion)
 	runStages(t, []stage{
 		{"the release serves", p.testOldReleaseServes},
@@ -54,18 +54,18 @@ func TestTheDebReplacesAnOldReleaseOnlyAfterAStop(t *testing.T) {
 }
 
 func TestTheRPMReplacesAnOldReleaseOnlyAfterAStop(t *testing.T) {
-	if runWithRelease07(t) {
+	if runWithRelease10(t) {
 		return
 	}
 	startBackend(t)
 	r := newRPMHost(t, currentLab(), "edge12", 32)
-	r.dnf(t, "install headgate-"+release07.version)
+	r.dnf(t, "install headgate-"+release10.version)
 	const install = "dnf --assumeyes upgrade headgate"
 	runStages(t, []stage{
 		{"the release serves", r.testStart},
 		{"the refusal", func(t *testing.T) {
 			assertNoLossDuring(t, r.address, "a refused upgrade", func() { r.assertRefuses(t, install) })
-			r.mustRun(t, "rpm -q headgate-"+release07.version+" && headgate status")
+			r.mustRun(t, "rpm -q headgate-"+release10.version+" && headgate status")
 		}},
 		{"stop, upgrade, start", func(t *testing.T) {
 			r.stopAllUnits(t, install)
@@ -79,12 +79,12 @@ func TestTheRPMReplacesAnOldReleaseOnlyAfterAStop(t *testing.T) {
 func (h *host) assertRefuses(t *testing.T, install string) {
 	t.Helper()
 	out := h.mustFail(t, install+" </dev/null 2>&1")
-	for _, wayOut := range []string{"stop headgate on all hosts", "upgrade all hosts to 1.0"} {
+	for _, wayOut := range []string{"stop headgate on all hosts", "upgrade all hosts to 1.1"} {
 		if !strings.Contains(out, wayOut) {
 			t.Errorf("the refusal lacks %q:\n%s", wayOut, out)
 		}
 	}
-	if got := h.mustRun(t, "headgate version"); !strings.Contains(got, release07.version) {
+	if got := h.mustRun(t, "headgate version"); !strings.Contains(got, release10.version) {
 		t.Errorf("after the refusal, the binary is %s", got)
 	}
 }
