@@ -3,6 +3,7 @@ package diff
 import (
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,9 +52,29 @@ func (l *previewLab) serve(text string) {
 func (l *previewLab) preview(p *Previewer, objects *snapshot.Snapshot) string {
 	report, _, err := p.compare(l.t.Context(), l.daemon.state, objects, l.daemon, now)
 	if err != nil {
-		l.t.Fatal(err)
+		l.t.Error(err)
 	}
 	return formatReport(report) + strings.Join(report.Notes, "\n")
+}
+
+func TestConcurrentPreviewsEqualSingleOnes(t *testing.T) {
+	l := newPreviewLab(t)
+	want := map[*snapshot.Snapshot]string{}
+	for _, text := range []string{shopManifests, editShop("shop.test", "other.test"), shopWithIngressAnnotation(`proxy-read-timeout: "7"`)} {
+		objects := l.read(text)
+		want[objects] = l.preview(new(Previewer), objects)
+	}
+	var users sync.WaitGroup
+	for objects, report := range want {
+		users.Go(func() {
+			for range 10 {
+				if got := l.preview(&l.previewer, objects); got != report {
+					t.Errorf("a concurrent preview is:\n%s\nwant:\n%s", got, report)
+				}
+			}
+		})
+	}
+	users.Wait()
 }
 
 // Each version is served in turn, and all are previewed beside it, so that the builder always remembers versions that were never applied.

@@ -24,7 +24,9 @@ func tooSlowForRaceDetector() map[string]string {
 
 // concurrentTests returns the tests that use goroutines, although the rest of their package only computes.
 func concurrentTests() map[string]string {
-	return map[string]string{"gateway/compose": "TestManySecretsAtOnceEqualOneByOne", "vip/speaker": "TestRun"}
+	return map[string]string{
+		"gateway/compose": "TestManySecretsAtOnceEqualOneByOne", "ops/diff": "TestConcurrentPreviewsEqualSingleOnes", "vip/speaker": "TestRun",
+	}
 }
 
 // racedUnitJobs returns the unit tests that run once more with the race detector.
