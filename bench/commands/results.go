@@ -15,6 +15,7 @@ import (
 const (
 	// linearBudget is the most that ten times the routes may multiply the CPU time by.
 	linearBudget = 12
+	noBudget     = 0
 	// A row that has grown by hopeless times its budget would take very long at the next size.
 	hopeless = 3
 )
@@ -68,7 +69,7 @@ func (r *results) sample(ctx context.Context, name string, size int, budget floa
 		return
 	}
 	spent, err := time.Duration(0), errors.New("skipped, because the smaller sizes are far over the budget")
-	if row.growth() <= hopeless*budget {
+	if budget == noBudget || row.growth() <= hopeless*budget {
 		spent, err = r.leastOf(operation)
 	}
 	if err != nil {
@@ -118,7 +119,9 @@ func (r *results) writeTable(out io.Writer) error {
 	table.Row("shape/operation", "sizes", "CPU ms", "growth", "budget")
 	for _, row := range r.rows {
 		budget := fmt.Sprint(row.Budget)
-		if row.growth() > row.Budget {
+		if row.Budget == noBudget {
+			budget = "none"
+		} else if row.growth() > row.Budget {
 			budget += " MISSED"
 		}
 		if row.Failed {

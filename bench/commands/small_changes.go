@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -27,8 +28,9 @@ const (
 
 // measureSmallChanges times changes of one object on a host that reads a cluster, and also has many applied manifests.
 func measureSmallChanges(ctx context.Context, s *stage.Stage, opts options, r *results) error {
-	names := []string{"applied/apply", "applied/webhook review", "applied/changed endpoint"}
-	if !slices.ContainsFunc(names, r.wants) {
+	const firstApply = "applied/first apply"
+	names := []string{"applied/apply with a warm builder", "applied/webhook review", "applied/changed endpoint"}
+	if !slices.ContainsFunc(names, r.wants) && !r.wants(firstApply) {
 		return nil
 	}
 	c, host, err := startWithCluster(ctx, s, opts)
@@ -57,6 +59,13 @@ func measureSmallChanges(ctx context.Context, s *stage.Stage, opts options, r *r
 		for i, operation := range operations {
 			r.sample(ctx, names[i], size, smallChangeBudget, operation)
 		}
+		// This runs only once, because the daemon keeps the builder of its last preview for a minute.
+		r.sample(ctx, firstApply, size, noBudget, sync.OnceValues(func() (time.Duration, error) {
+			if err := stage.Wait(ctx, 70*time.Second); err != nil {
+				return 0, err
+			}
+			return host.run(ctx, applyExtra)
+		}))
 	}
 	return host.Stop(ctx)
 }
