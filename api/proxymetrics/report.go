@@ -21,7 +21,7 @@
 // reload of an upgrade, send neither.
 //
 // The example route has no kind, which means Ingress. The example upstream has empty fields, because it has no queue, and the proxy does
-// not count its requests in flight. The lines start with "#", so a daemon of an older release treats them as comments.
+// not count its requests in flight. The lines start with "#", which makes them comments in Prometheus's text format.
 package proxymetrics
 
 import (

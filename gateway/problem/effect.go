@@ -70,7 +70,7 @@ func (o Outcome) describe(kind string) (Effect, string) {
 	case PolicyClosed:
 		return Refused, "the routes of the policy fail closed"
 	case RegexClosed:
-		return Refused, "503 answers whatever begins as the path does before its first special character"
+		return Refused, "all paths that begin with the text before its first special character return 503"
 	case ConnectionsRefused:
 		return Refused, "connections are refused"
 	case LastGoodServed:

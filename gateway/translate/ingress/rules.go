@@ -13,8 +13,6 @@ import (
 	"headgate/gateway/problem"
 )
 
-// A path whose Backend.Invalid holds a reason still matches requests, but responds with 503.
-
 // maxPathBytes limits the length of a rule's path. By default, nginx accepts request lines of up to 8 KiB.
 const maxPathBytes = 4096
 
@@ -34,7 +32,7 @@ func (in *parser) readRules() {
 				continue
 			}
 			in.addProblem(in.Problem(field, problem.ClosedForProtection,
-				fmt.Sprintf("%v; until then its paths return 503 on host %q, for they are not open to everybody", hostErr, name)))
+				fmt.Sprintf("%v; until then its paths return 503 on host %q, because the Ingress restricts access", hostErr, name)))
 		}
 		hostIndex, known := hostIndexes[name]
 		if !known {
@@ -88,7 +86,7 @@ func (in *parser) handleInvalidPath(p claim.Path, why string) (claim.Path, bool)
 		return claim.Path{}, false
 	}
 	in.addProblem(in.Problem(field, problem.InvalidPath,
-		why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
+		why+"; until then all paths with the same beginning return 503, because the Ingress restricts access"))
 	// Mark the path as an invalid regex. A later stage makes such a path match every request that begins with the regex's plain text.
 	p.Value = validPathPrefix(p.Value)
 	p.Regex = true

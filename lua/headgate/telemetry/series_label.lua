@@ -23,7 +23,7 @@ function _M.label(host, source)
         name = namespace .. "/" .. object_name
     end
     local label = format("%s\n%s\n%s\n%s", one_line(host), one_line(name), one_line(service), one_line(port))
-    -- Omit the kind for Ingresses, so that the counters of older releases, which had no kind, continue after an upgrade.
+    -- An Ingress has no kind in its label. Counters are stored under the label, so adding one would reset them in an upgrade.
     if name == "" or kind == "Ingress" then
         return label
     end

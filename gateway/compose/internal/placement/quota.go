@@ -99,9 +99,9 @@ func (g *gatewayBuild) chargeQuota(l *Listener) string {
 			continue
 		}
 		if !usage.hasRoomFor(a, 1) || !total.hasRoomFor(a, totalQuotaFactor) {
-			return fmt.Sprintf("a namespace may open %d ports for HTTP, HTTPS and TLS, %d if each counts once for each address, "+
-				"and all together %d times "+
-				"as many; write a port that is open already", maxListenerPorts, maxListenerSockets, totalQuotaFactor)
+			return fmt.Sprintf("too many ports for HTTP, HTTPS and TLS are open: a namespace may use %d port numbers, and %d pairs of address "+
+				"and port, and all namespaces together may use %d times as many; write a port that is open already",
+				maxListenerPorts, maxListenerSockets, totalQuotaFactor)
 		}
 		usage.ports[l.Port]++
 		usage.sockets[a]++

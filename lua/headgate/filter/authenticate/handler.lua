@@ -9,6 +9,21 @@
 --   policy_conf    one element of conf.list
 --   authenticator  one method of a policy, ready to run: the method's functions (`hooks`) together with its settings (`method_conf`)
 --   claims         what an authenticator returns about a client that it accepts, as in a JWT: { iss = "idp", sub = "alice" }
+--
+-- A method's module has a `title` for messages, and `new(pdk)`, which returns its hooks. Each gets the method's own settings as `conf`.
+-- Only the first two are required.
+--   identify(conf, r)            returns the claims, which are read-only; nil if the request has no credentials of this kind; nil and a
+--                                failure if it cannot accept them; or true if it has sent a response itself
+--   refuse(conf, r, failure)     returns a status, challenges and Retry-After. The highest status of all methods is sent, with their
+--                                challenges for that status
+--   build(conf, route, policy_conf, level)
+--                                runs once for each route. It declares the credential, unless the backend is to get it
+--   early(conf)                  returns true if the method can run right after routing
+--   header(conf, r)              runs when the response's headers are sent
+--   remembers                    is true if `identify` gives the same table to many requests, whose identity is then built once
+--   sign_in(conf, r, failure)    may respond with a redirect and return true, if no method admits the request and no other one has failed
+--   forbidden(conf, r, claims)   may respond with a page and return true, if `allow` refuses a client of this method. It needs `remembers`
+--   explain(conf)                returns a sentence for `headgate explain`, which calls no other hook but `build`
 local auth_reason = require "headgate.pdk.auth_reason"
 local text_of = require("headgate.pdk.claims").text
 local user = require "headgate.pdk.user"
