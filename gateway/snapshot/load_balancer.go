@@ -58,7 +58,8 @@ type LoadBalancer struct {
 	Labels           map[string]string `json:"Labels"`
 	Annotations      map[string]string `json:"Annotations"`
 	Status           AddressStatus     `json:"Status"`
-	HasExternalIPs   bool              `json:"HasExternalIPs,omitempty"`
+	// HasExternalIPs only causes a warning. It stays out of the digest, which hosts of different releases compare.
+	HasExternalIPs bool `json:"-"`
 }
 
 // AddressStatus holds the addresses in the status of a Service or Gateway.
