@@ -1,8 +1,8 @@
 package nginxconf
 
 const (
-	// loginPools is the number of NTLM handshakes that a worker can have in progress. One namespace gets three quarters, which is 64.
-	loginPools = number(85)
+	// loginPools is the number of NTLM handshakes that a worker can have in progress. One namespace gets three quarters of them.
+	loginPools = number(64)
 	// nginx keeps no connection of a handshake that is older than loginMaxAgeSeconds, and closes a kept one after loginIdleSeconds.
 	loginMaxAgeSeconds, loginIdleSeconds = number(10), number(5)
 )
