@@ -59,6 +59,7 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 	if now.Sub(s.failingRoutesAt) >= failingRoutesInterval {
 		s.failingRoutesAt = now
 		meter := &rp.telemetry.traffic
+		rp.endStreaksOfRemovedRoutes()
 		recent := traffic.Traffic{Failing: meter.Failing(maxFailingRoutes), Failures: meter.Failures(), Streaks: meter.Streaks()}
 		s.failingRoutes = symptoms.FailingRoutes(recent, rp.whyClosed)
 		s.manyRetries = s.retryDetector.Observe(now, meter.Retries(symptoms.MinRetriedServices))
@@ -98,6 +99,15 @@ func (s *symptomState) dismissLosses(gracePeriod time.Duration) bool {
 	defer s.mu.Unlock()
 	s.acceptUntil = time.Now().Add(gracePeriod)
 	return s.lossDetector.Accept()
+}
+
+func (rp *reporter) endStreaksOfRemovedRoutes() {
+	meter := &rp.telemetry.traffic
+	for _, streak := range meter.Streaks() {
+		if table, _ := rp.routeTable(); !table.HasRoute(traffic.RouteOf(streak)) {
+			meter.EndStreak(traffic.RouteOf(streak))
+		}
+	}
 }
 
 func (rp *reporter) whyClosed(key traffic.RouteKey) (why, problemID string) {

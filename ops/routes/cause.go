@@ -94,3 +94,11 @@ func ClosingProblem(sorted []problem.Problem, route *model.Route) (_ admin.Probl
 	}
 	return suspects[0], true
 }
+
+// HasRoute reports whether requests can still be counted under key. They cannot once the route is deleted, or leads to another Service.
+func (t Table) HasRoute(key traffic.RouteKey) bool {
+	return slices.ContainsFunc(t.Model.Hosts, func(host *model.Host) bool {
+		hasKey := func(route *model.Route) bool { return route != nil && trafficKey(host, route) == key }
+		return string(host.Name) == key.Host && (hasKey(host.Rest) || slices.ContainsFunc(host.Routes, hasKey))
+	})
+}

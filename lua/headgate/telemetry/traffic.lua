@@ -31,6 +31,10 @@ local MERGED_LABEL = "\1" -- marks that merged record for the daemon
 -- The struct cannot grow, because a daemon of release 1.1 may read it. So a record with requests of more than 30 s is followed by an empty
 -- one. Its label consists of this byte, the long buckets from the second on as 32-bit counts, and the label of the route.
 local LONG_MARK = "\2"
+-- An empty record with this label precedes a route whose only responses below 500 are permanent redirects. The proxy's redirect to HTTPS
+-- is one, and does not show that a failing route has recovered.
+local REDIRECTS_MARK = "\3"
+local PERMANENT_REDIRECTS = { [301] = true, [308] = true }
 local SENT_LONG_BUCKETS = series_store.LONG_BUCKETS - 1
 
 --- @treturn table call its functions in this order, without yielding in between. Repeat code() and route() for each route.
@@ -41,6 +45,7 @@ local SENT_LONG_BUCKETS = series_store.LONG_BUCKETS - 1
 function _M.new(deps)
     local record = ffi.new("headgate_traffic")
     local long, has_long = new_array("int32_t[?]", SENT_LONG_BUCKETS), false
+    local redirects, redirects_mark = 0, ffi.new("headgate_traffic", { label_bytes = #REDIRECTS_MARK })
     local records = buffer.new()
     local second = 0
     local per_route = true
@@ -53,6 +58,11 @@ function _M.new(deps)
     end
 
     local function append_record(label)
+        if redirects > 0 and redirects == record.requests - record.errors then
+            redirects_mark.second = second
+            records:putcdata(redirects_mark, RECORD_BYTES):put(REDIRECTS_MARK)
+        end
+        redirects = 0
         put_record(label)
         if has_long then
             put_record(LONG_MARK .. ffi.string(long, ffi.sizeof(long)) .. label)
@@ -82,6 +92,8 @@ function _M.new(deps)
             record.errors = record.errors + n
         elseif code >= FIRST_4XX_CODE then
             record.client_errors = record.client_errors + n
+        elseif PERMANENT_REDIRECTS[math.floor(code / series_store.CODES_PER_STATUS)] then
+            redirects = redirects + n
         end
     end
 

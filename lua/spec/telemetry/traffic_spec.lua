@@ -8,7 +8,7 @@ local traffic = require "headgate.telemetry.traffic"
 describe("traffic", function()
     -- Each request sends 100 bytes and takes 20 ms. The request with status 101 is a tunnel, such as a WebSocket, and is in no duration
     -- bucket.
-    local function queued_statistics(free_queue_bytes)
+    local function queued_statistics(free_queue_bytes, statuses_of_a)
         local dict, queue = fixture.dict(), fixture.dict()
         local handover = fixture.handover()
         local function always(value) return function() return value end end
@@ -26,7 +26,7 @@ describe("traffic", function()
                 collector:count(status)
             end
         end
-        count_requests("a", { 399, 400, 499 })
+        count_requests("a", statuses_of_a or { 399, 400, 499 })
         count_requests("b", { 500, 101 })
         collector:flush()
         collector:flush() -- a second flush has nothing to report, so it must not queue another item
@@ -52,6 +52,12 @@ describe("traffic", function()
             a = { second = 1000, requests = 3, status_4xx = 2, status_5xx = 0, sent = 300, timed = 3 },
             b = { second = 1000, requests = 2, status_4xx = 0, status_5xx = 1, sent = 200, timed = 1 },
         }, queued_statistics(1e7))
+    end)
+
+    it("marks a route that has only redirected or failed", function()
+        local MARK = "\3"
+        assert.equal(0, queued_statistics(1e7, { 308, 301, 502 })[MARK].requests)
+        assert.is_nil(queued_statistics(1e7, { 308, 200, 502 })[MARK])
     end)
 
     it("reports only the sum while the queue is nearly full", function()

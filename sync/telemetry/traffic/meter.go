@@ -100,8 +100,11 @@ func (m *Meter) Add(now time.Time, report []byte) {
 	m.advanceWindow(now)
 	currentStep := stepOf(now)
 	ring(m.hour[:]).getOrReset(currentStep) // creates the step, so that it shows as zero and not as unmeasured
-	m.pollErr = decodeReport(report, func(second uint32, label []byte, c *counts) {
+	m.pollErr = decodeReport(report, func(second uint32, label []byte, c *counts, hasSuccess bool) {
 		m.addRecord(currentStep, second, label, c)
+		if hasSuccess && len(m.streaks) > 0 {
+			delete(m.streaks, string(label))
+		}
 	})
 	firstStepOfWindow := int64(currentStep) - windowSteps + 1
 	windowStart := time.Unix(firstStepOfWindow*stepSeconds, 0)
@@ -122,9 +125,6 @@ func (m *Meter) addRecord(currentStep, second uint32, label []byte, c *counts) {
 		m.measuringSince = time.Unix(recordStart, 0)
 	}
 	ring(m.hour[:]).getOrReset(stepNumber).add(c)
-	if len(m.streaks) > 0 && c.Requests > c.Errors {
-		delete(m.streaks, string(label))
-	}
 
 	if ageInSteps >= windowSteps {
 		return

@@ -36,7 +36,7 @@ func TestFileOfReleases(t *testing.T) {
 func TestProxyReportsOfThePreviousRelease(t *testing.T) {
 	file := samples.Previous.Path("reports.txt")
 	var labels []string
-	err := decodeReport(samples.Messages(t, file, "traffic")[0], func(_ uint32, label []byte, _ *counts) {
+	err := decodeReport(samples.Messages(t, file, "traffic")[0], func(_ uint32, label []byte, _ *counts, _ bool) {
 		labels = append(labels, string(label))
 	})
 	if err != nil || !slices.Contains(labels, "jwt.example.com\ndefault/jwt\nplain\n80") {

@@ -32,14 +32,18 @@ const (
 	longPrefixBytes = 1 + bytesPerWord*longBuckets
 )
 
+// An empty record with this label precedes a route whose only responses below 500 are permanent redirects.
+const redirectsLabel = "\x03"
+
 // recordBytes is the size of a record without its label.
 const recordBytes = bytesPerWord * (wordFirstBucket + basicBuckets)
 
 var errTruncatedReport = errors.New("the proxy's traffic report is truncated")
 
-// The arguments of visit are valid only during that call.
-func decodeReport(report []byte, visit func(second uint32, label []byte, c *counts)) error {
+// The arguments of visit are valid only during that call. hasSuccess is set if a response was neither a 5xx nor a permanent redirect.
+func decodeReport(report []byte, visit func(second uint32, label []byte, c *counts, hasSuccess bool)) error {
 	var c counts
+	hasOnlyRedirects := false
 	word := func(i int) uint32 { return binary.NativeEndian.Uint32(report[bytesPerWord*i:]) }
 	for len(report) > 0 {
 		if len(report) < recordBytes || len(report)-recordBytes < int(word(wordLabelLength)) {
@@ -62,7 +66,11 @@ func decodeReport(report []byte, visit func(second uint32, label []byte, c *coun
 			}
 			label = label[longPrefixBytes:]
 		}
-		visit(word(wordUnixTime), label, &c)
+		isMark := string(label) == redirectsLabel
+		if !isMark {
+			visit(word(wordUnixTime), label, &c, c.Requests > c.Errors && !hasOnlyRedirects)
+		}
+		hasOnlyRedirects = isMark
 		report = report[end:]
 	}
 	return nil

@@ -8,7 +8,7 @@ import (
 )
 
 // A quiet route has too few requests in half a minute to count as failing. So the Meter also follows its "streak": the faults since the
-// last response with a status below 500.
+// last response with a status below 500, other than a permanent redirect.
 
 const (
 	minStreak = 5
@@ -52,6 +52,13 @@ func (m *Meter) endStreaksIf(hasLostTraffic func() bool) {
 		defer m.mu.Unlock()
 		m.streaks = nil
 	}
+}
+
+// EndStreak is for a route that is gone, and so gets no request that could end its streak.
+func (m *Meter) EndStreak(route RouteKey) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.streaks, func(label string, _ streak) bool { return ParseLabel(label) == route })
 }
 
 // Streaks lists the routes whose last five or more requests have all failed for a fault. The counts of each summary cover its streak.

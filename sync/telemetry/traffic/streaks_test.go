@@ -1,12 +1,16 @@
 package traffic
 
 import (
+	"encoding/binary"
+	"slices"
 	"testing"
 )
 
 func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 	const pause = 120 // seconds between two requests
 	label := string(AppendLabel(nil, "a.test", shop))
+	redirectsMark, _ := binary.Append(nil, binary.NativeEndian, [recordBytes / bytesPerWord]uint32{wordLabelLength: 1})
+	redirectsMark = append(redirectsMark, redirectsLabel...)
 	for name, c := range map[string]struct {
 		reason   string
 		requests int
@@ -23,6 +27,13 @@ func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 		"a success elsewhere": {reason: "connection-refused", requests: 5, want: true, then: func(m *Meter, second int) {
 			m.Add(atSecond(second+2), encodeRecord(second+2, "b.test", 1, 0))
 		}},
+		"a redirect to HTTPS": {reason: "connection-refused", requests: 5, want: true, then: func(m *Meter, second int) {
+			m.Add(atSecond(second+2), slices.Concat(redirectsMark, encodeRecord(second+2, "a.test", 1, 0)))
+		}},
+		"a redirect elsewhere": {reason: "connection-refused", requests: 5, then: func(m *Meter, second int) {
+			m.Add(atSecond(second+2), slices.Concat(redirectsMark, encodeRecord(second+2, "b.test", 1, 0), encodeRecord(second+2, "a.test", 1, 0)))
+		}},
+		"the route is gone": {reason: "connection-refused", requests: 5, then: func(m *Meter, _ int) { m.EndStreak(ParseLabel(label)) }},
 		"nine minutes later": {reason: "connection-refused", requests: 5, want: true, then: func(m *Meter, second int) {
 			m.addFailures(atSecond(second+540), nil)
 		}},
