@@ -70,6 +70,7 @@ type converter struct {
 func convert(conversion *framework.Conversion) {
 	c := &converter{Conversion: conversion, included: map[*framework.Object]bool{}, portsWithProtocol: map[string]bool{}}
 	c.readSettings()
+	c.PassUnderscores()
 	for _, delegation := range c.Objects(kindDelegation) {
 		delegation.Get("spec.delegations").MarkConverted() // The framework replaces delegations by ReferenceGrants where needed.
 	}

@@ -167,3 +167,6 @@ func (s Secret) Manifest(in *Input) *Manifest {
 	}
 	return newManifest(s.From, "v1", objectID{kind: "Secret", namespace: s.Namespace, name: s.Name}, Map{"stringData": data})
 }
+
+// PassUnderscores is for a product that passes on request headers with "_" in their names, which nginx drops by default.
+func (c *Conversion) PassUnderscores() { c.RequestSetting(Field{}, "headers.underscores", "true") }

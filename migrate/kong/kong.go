@@ -97,6 +97,7 @@ func convert(conversion *framework.Conversion) {
 	for _, o := range c.Ingresses() {
 		ingresses.Convert(c.Conversion, o, convertIngressMatches)
 	}
+	c.PassUnderscores()
 	c.readControllers()
 	c.readProxies()
 	c.findClasses()

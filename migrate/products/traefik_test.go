@@ -34,6 +34,21 @@ func TestMissingEnvSourceMattersOnlyForTraefikWithoutFlags(t *testing.T) {
 	}
 }
 
+func TestHeadersWithUnderscoresStillReachThePods(t *testing.T) {
+	for _, route := range []string{
+		`{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: app},
+  spec: {routes: [{match: 'Host("a.test")', services: [{name: web, port: 80}]}]}}`,
+		`{apiVersion: projectcontour.io/v1, kind: HTTPProxy, metadata: {name: app},
+  spec: {virtualhost: {fqdn: a.test}, routes: [{services: [{name: web, port: 80}]}]}}`,
+		`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: app, annotations: {konghq.com/strip-path: "false"}},
+  spec: {ingressClassName: kong, defaultBackend: {service: {name: web, port: {number: 80}}}}}`,
+	} {
+		if got := convertToText(t, route)["headers.underscores"]; got != "true" {
+			t.Errorf("headers.underscores is %q for %s", got, route)
+		}
+	}
+}
+
 // The report must mention a strategy that headgate lacks. That includes a mistyped name such as "Round".
 func TestTraefikStrategyIsKeptOrReported(t *testing.T) {
 	const deployment = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: traefik},

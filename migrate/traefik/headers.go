@@ -128,7 +128,8 @@ func readCORS(config framework.Field) *gatewayv1.HTTPCORSFilter {
 			"list them in the CORS filter, which supports wildcards such as https://*.example.com")
 	}
 	if len(cors.AllowOrigins) > 0 {
-		config.Get("accessControlAllowOriginList").Note("headgate answers preflight requests with 204, before any access control")
+		config.Get("accessControlAllowOriginList").Note(
+			"headgate answers preflight requests with 204, before any access control, and removes the pod's own CORS headers")
 		return cors
 	}
 	if len(cors.AllowMethods)+len(cors.AllowHeaders) > 0 {

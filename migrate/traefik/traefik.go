@@ -193,6 +193,7 @@ func convert(c *framework.Conversion) {
 		mergedIntoClientIPRouter: map[*framework.Object]bool{},
 	}
 	t.readInstallations()
+	c.PassUnderscores()
 	for _, r := range c.Routes() {
 		t.adaptGatewayRoute(r)
 	}
