@@ -77,6 +77,30 @@ func TestClosedExplainsRejectedPaths(t *testing.T) {
 	}
 }
 
+func TestHasRoute(t *testing.T) {
+	for label, want := range map[string]bool{
+		"a.test\nshop/web\nweb\n80":     true,
+		"a.test\nshop/web\nearlier\n80": false,
+		"b.test\nshop/web\nweb\n80":     false,
+	} {
+		if got := shopTable().HasRoute(traffic.ParseLabel(label)); got != want {
+			t.Errorf("%q: got %v, want %v", label, got, want)
+		}
+	}
+}
+
+func TestAURLOfAnIngressHostDoesNotFallToAWildcard(t *testing.T) {
+	table := shopTable()
+	table.Model.Hosts = append(table.Model.Hosts,
+		&model.Host{Name: "*.c.test", Routes: []*model.Route{ingressRoute(model.PathPrefix, "/", "web")}},
+		&model.Host{Name: "only.c.test", Routes: []*model.Route{ingressRoute(model.PathPrefix, "/api", "web")}})
+	for words, want := range map[string]int{"https://only.c.test/other": 0, "https://any.c.test/other": 1} {
+		if _, got, err := table.Search(Query{Words: words}, 0, 2); got != want || err != nil {
+			t.Errorf("%s: got %d routes and the error %v, want %d", words, got, err, want)
+		}
+	}
+}
+
 func TestSearch(t *testing.T) {
 	// Troubled selects the routes with a problem or without endpoints. Search gets a limit of two hits, so each expected text has the total
 	// number of matches, followed by the paths of the first two.

@@ -32,13 +32,15 @@ func searchURL(hosts []*model.Host, text string) urlSearch {
 	}
 	hostname := target.Hostname()
 	for _, wantWildcard := range []bool{false, true} {
+		hasIngressHost := false // It responds with 404 itself, whereas the Gateway API goes on to a wildcard.
 		for _, h := range hosts {
 			isWildcard := strings.HasPrefix(string(h.Name), "*")
 			if isWildcard == wantWildcard && h.Name != model.AnyHost && (Route{Host: h.Name, Listener: h.Listener}).MatchesHost(hostname) {
 				search.addRoutesOf(h, target.Path)
+				hasIngressHost = hasIngressHost || h.Listener == ""
 			}
 		}
-		if len(search.routes) > 0 {
+		if len(search.routes) > 0 || hasIngressHost {
 			break
 		}
 	}
