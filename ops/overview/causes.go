@@ -166,6 +166,17 @@ func expiringCertificates(status admin.Status) (items []Attention) {
 
 func isExpiry(p admin.Problem) bool { return p.Reason == string(problem.CertificateExpired) }
 
+// CountWarnings returns how many of the objects' problems Causes shows as warnings. The others are errors.
+func CountWarnings(status admin.Status) (count int) {
+	expired := indexExpiredCertificates(status)
+	for _, p := range status.Problems {
+		if p.Warning && !isServedExpired(p, expired) {
+			count++
+		}
+	}
+	return count
+}
+
 // isServedExpired is false if the host has a better certificate instead.
 func isServedExpired(p admin.Problem, expired secretIndex) (isServed bool) {
 	if isExpiry(p) {

@@ -59,18 +59,13 @@ func (p *statusPage) write(w io.Writer, s admin.Status) error {
 	p.printHealthChecks(s.HealthChecks)
 	p.printResources(s)
 	p.printActivity(s)
-	p.AddLine("in objects", "%s", countErrorsAndWarnings(s.Problems))
+	p.AddLine("in objects", "%s", countErrorsAndWarnings(s))
 	return p.Print(w)
 }
 
-func countErrorsAndWarnings(problems []admin.Problem) string {
-	warnings := 0
-	for _, p := range problems {
-		if p.Warning {
-			warnings++
-		}
-	}
-	return units.FormatCount(len(problems)-warnings, "error") + ", " + units.FormatCount(warnings, "warning")
+func countErrorsAndWarnings(s admin.Status) string {
+	warnings := overview.CountWarnings(s)
+	return units.FormatCount(len(s.Problems)-warnings, "error") + ", " + units.FormatCount(warnings, "warning")
 }
 
 func isListedAsCause(f failure.Summary, conditions health.List, problems []admin.Problem) bool {
