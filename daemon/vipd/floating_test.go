@@ -31,7 +31,7 @@ func TestMetadataSaysWhetherAMemberHasAHook(t *testing.T) {
 	for meta, lacksHook := range map[string]bool{
 		"vip=7947 192.0.2.1":      true,
 		"vip=7947 hook 192.0.2.1": false,
-		"":                                 false, // without metadata, the host may have a hook, so a drain must wait for that hook
+		"":                        false, // without metadata, the host may have a hook, so a drain must wait for that hook
 	} {
 		if got := parseMember(gossip.Member{Meta: []byte(meta)}, defaultHeartbeatPort).lacksHook; got != lacksHook {
 			t.Errorf("%q: lacksHook is %t", meta, got)
