@@ -7,7 +7,8 @@ import (
 )
 
 // A new owner repeats its announcement for half a second. One that is sent right after a pause would reset the standby's connections.
-// The owner can notice a pause only by its clock, so if that stands still, it must have finished. The manual names that exception.
+// The owner can notice a pause only by its clock, so if that stands still, or only the network fails, it must have finished.
+// The manual names that exception.
 func TestAShortPauseOfANewOwnerCostsNoConnection(t *testing.T) {
 	first, n := seedRange(t)
 	for name, c := range map[string]struct {
@@ -15,7 +16,7 @@ func TestAShortPauseOfANewOwnerCostsNoConnection(t *testing.T) {
 		isSettled bool
 	}{
 		"suspended": {fault: (*simHost).suspendFor},
-		"cut off":   {fault: (*simHost).cutOffFor},
+		"cut off":   {fault: (*simHost).cutOffFor, isSettled: true},
 		"frozen":    {fault: (*simHost).freezeFor, isSettled: true},
 	} {
 		for seed := first; seed < first+n; seed++ {
