@@ -42,6 +42,7 @@ func endsCallWith(name, status string) podBehavior {
 	return func(w http.ResponseWriter) bool {
 		w.Header().Set("Content-Type", "application/grpc")
 		w.Header().Set(name, status)
+		_ = http.NewResponseController(w).Flush() // With "Content-Length: 0", the client could leave before the trailer has arrived.
 		return true
 	}
 }
@@ -229,7 +230,9 @@ func TestManyWorkersOnTwoHostsAvoidABusyPod(t *testing.T) {
 	first := startWith(t, fmt.Sprintf(proxyWith, 32), pods.service(""), pods.ingress())
 	second := startWith(t, fmt.Sprintf(proxyWith, 1), pods.service(""), pods.ingress())
 	pods.send(320, first, second)
-	pods.expectCount(0, 6, 16) // Its share is 80.
+	// Its share is 80, and with an estimate in each worker it would get about 45. It also keeps a turn if the other pods seem behind, as
+	// they do while workers wait for a core between a response and its log phase.
+	pods.expectCount(0, 6, 28)
 
 	// Right after a turn that it has kept, the pod loses the next seven. With a new estimate, it would keep the first of them.
 	before := pods.counts[0].Load()
