@@ -170,7 +170,7 @@ test("a standby names the host with the traffic, and a drain counts the open con
   await confirm(page, "warn", "3 connections are still open");
   await expect(card(page, "Edge hosts")).toContainText("3 connections are still open");
   for (const client of clients) client.destroy();
-  await expect(card(page, "Edge hosts")).toContainText("no connection is open");
+  await expect(card(page, "Edge hosts")).toContainText("no HTTP connection is open");
 
   await test.step("the failures of a host end when it loses the VIP", () =>
     eventually(async () => expect(await gateway.command("status")).not.toContain("RouteFailing")));

@@ -41,15 +41,21 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	v.printResources(table, o.Resources)
 	shownTraffic := o.Traffic
 	title := ""
+	var uncountedHosts []string
 	if g := o.GroupTraffic; g != nil {
 		shownTraffic = g.Traffic
 		title = admin.OneLine(cmp.Or(g.Only, "GROUP"))
+		for _, h := range g.Hosts {
+			if h.Unavailable != "" && g.Only == "" {
+				uncountedHosts = append(uncountedHosts, admin.OneLine(h.Name))
+			}
+		}
 	}
 	printTrafficSummary(table, shownTraffic, title)
 	v.printHostsAndVIPs(table, o)
 	v.printServices(table)
 	v.printFailures(table, shownTraffic.Failures)
-	v.printRoutes(table, shownTraffic)
+	v.printRoutes(table, shownTraffic, uncountedHosts)
 	_ = table.Flush() // writing to a strings.Builder cannot fail
 	return terminal.PrintUnwrapped(w, v.Fit(page.String()))
 }
@@ -237,14 +243,15 @@ func (v TopView) printServices(w io.Writer) {
 	}
 }
 
-func (v TopView) printRoutes(w io.Writer, t traffic.Traffic) {
+func (v TopView) printRoutes(w io.Writer, t traffic.Traffic, uncountedHosts []string) {
 	routes := t.Busiest
 	if v.Failing {
 		routes = t.Failing
 	}
 	if len(routes) == 0 {
 		if t.Unavailable == "" {
-			fmt.Fprintf(w, "\nNo %s in the last half minute.\n", ifElse(v.Failing, "errors", "requests"))
+			caveat := ifElse(len(uncountedHosts) == 0, "", ", but those of "+strings.Join(uncountedHosts, ", ")+" are not counted")
+			fmt.Fprintf(w, "\nNo %s in the last half minute%s.\n", ifElse(v.Failing, "errors", "requests"), caveat)
 		}
 		return
 	}

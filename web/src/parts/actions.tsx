@@ -29,7 +29,7 @@ const stillOpen = (count: number) => `${plural(count, "connection")} ${count ===
 /** Shows whether stopping a drained host would cut clients off. */
 export function OpenConnections({ count }: { count: number | null | undefined }) {
   if (typeof count !== "number") return null;
-  return count > 0 ? <Badge tone="warn">{stillOpen(count)}</Badge> : <Badge tone="good">no connection is open</Badge>;
+  return count > 0 ? <Badge tone="warn">{stillOpen(count)}</Badge> : <Badge tone="good">no HTTP connection is open</Badge>;
 }
 
 export function Drain({ overview }: { overview: OverviewOverview }) {
