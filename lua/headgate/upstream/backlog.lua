@@ -67,8 +67,9 @@ function _M.open(deps)
         tickets[request_key()] = number * CELLS + cell_index
     end
 
-    --- Remove the current request from its peer's backlog, with half of those that it has overtaken. If all of those were removed, one
-    -- quick request would make a pod that is full of long ones look idle. This does nothing for a request without a ticket.
+    --- Remove the current request from its peer's backlog, with three quarters of those that it has overtaken. If all of those were
+    -- removed, one quick request would make a pod that is full of long ones look idle. A failed request overtakes none, because a full
+    -- pod refuses requests at once. This does nothing for a request without a ticket.
     -- @tparam boolean failed
     function self.complete_request(failed)
         local key = request_key()
@@ -84,7 +85,7 @@ function _M.open(deps)
         local overtaken = cell.backlog - sent_later - 1
         local is_already_forgotten = overtaken < 0
         if not is_already_forgotten then
-            cell.backlog = sent_later + rshift(overtaken, 1)
+            cell.backlog = sent_later + (failed and overtaken or rshift(overtaken, 2))
         end
         cell.had_error = failed and 1 or 0
     end

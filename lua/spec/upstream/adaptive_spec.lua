@@ -90,7 +90,7 @@ describe("adaptive", function()
         assert.near(150, counts.c, 8)
     end)
 
-    it("forgets half of the requests that a completed one has overtaken", function()
+    it("forgets three quarters of the requests that a completed one has overtaken", function()
         local open = {}
         for i = 1, 10 do
             open[i] = send(peer_named("a"))
@@ -98,9 +98,26 @@ describe("adaptive", function()
         complete(open[1], 200)
         assert.equal(9, backlog_of("a"))
         complete(open[8], 200) -- It has overtaken six, and two were sent later.
-        assert.equal(3 + 2, backlog_of("a"))
+        assert.equal(1 + 2, backlog_of("a"))
         complete(open[2], 200)
-        assert.equal(5, backlog_of("a"), "a forgotten request was removed a second time")
+        assert.equal(3, backlog_of("a"), "a forgotten request was removed a second time")
+    end)
+
+    it("does not take a full pod for idle because it refuses a request at once", function()
+        for _ = 1, 3 do
+            send(peer_named("a"))
+        end
+        complete(send(peer_named("a")), 503)
+        assert.equal(3, backlog_of("a"))
+    end)
+
+    it("moves no turn for a small difference", function()
+        for address, open in pairs({ a = 9, b = 3, c = 3 }) do
+            for _ = 1, open do
+                send(peer_named(address))
+            end
+        end
+        assert.same({ a = 4, b = 4, c = 4 }, visits(12, { a = 404, b = HANGS, c = HANGS }))
     end)
 
     it("forgets idle connections", function()

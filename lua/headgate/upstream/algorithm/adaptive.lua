@@ -1,5 +1,5 @@
 --- The default load-balancing algorithm, "adaptive": round robin, in which a peer (endpoint) that is behind with its requests gives its
--- turn to one that is less behind. backlog.lua estimates how far each peer is behind.
+-- turn to one that is much less behind. backlog.lua estimates how far each peer is behind.
 --
 -- The estimate can be wrong, so its effect is bounded: a peer gets between an eighth and one and a half times its share.
 local eligible = require "headgate.upstream.algorithm.eligible"
@@ -13,6 +13,9 @@ local mt = { __index = _M }
 
 -- A peer without requests could never show that its backlog is idle. So it gives away at most this many turns in a row.
 local MAX_LOST_TURNS = 7
+-- A turn moves only if its owner has more than this many times the taker's load. Smaller differences are often noise from idle streams,
+-- and would spread one pod's overload to the others.
+local MIN_LOAD_RATIO = 3
 -- A peer may look idle because it does no work. So it pays for each extra turn with credit, of which each of its own turns earns 1.
 local EXTRA_TURN_PRICE = 2
 local MAX_CREDIT = 8 * EXTRA_TURN_PRICE
@@ -75,7 +78,7 @@ function _M:pick(ctx)
     end
     local cell = self.cells[owner.cell_index]
     local may_lose_turn = cell.backlog > 0 and cell.lost_turns < MAX_LOST_TURNS
-    local taker = may_lose_turn and find_less_loaded(self, ctx, cell.backlog / owner.weight)
+    local taker = may_lose_turn and find_less_loaded(self, ctx, cell.backlog / owner.weight / MIN_LOAD_RATIO)
     cell.credit = min(cell.credit + 1, MAX_CREDIT)
     if not taker then
         cell.lost_turns = 0
