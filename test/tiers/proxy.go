@@ -22,6 +22,7 @@ func proxyPiece() piece {
 			TestReasonsOfTheGateway/firewall-chunk TestReasonsOfTheGateway/firewall-limit`),
 		job{pkg: "test/integration/applications"},
 		job{pkg: "test/e2e/intermediary"},
+		job{pkg: "test/e2e/longrequests"},
 		except(balancing, manyWorkersTest),
 		except("test/system/overload", "TestFullHostKeepsItsVIP TestConnectionsSpreadOverWorkers"),
 		only("test/e2e/nginx", nginxBuildTests+`
@@ -39,7 +40,8 @@ func proxyPiece() piece {
 			TestRetries TestDeadlines TestAPauseEndsWhenItsClientLeaves TestSessionPersistsAfterADroppedConnection
 			TestLargeResponseHeadersAndEarlyHints TestLongTextsAreMatchedWhole TestLongTargetsAreSentAndRedirectedWhole`),
 		only("test/e2e/policy", "TestCache TestAPIKeysWithPlans TestSlowDownloadsStayWithinTheBodySpace"),
-		only("test/e2e/acceptance", "TestBasicAuth TestListenerWithH2CAcceptsBothProtocols TestATeamFindsItsRequestsAndWhyTheyFailed"),
+		only("test/e2e/acceptance", `TestBasicAuth TestListenerWithH2CAcceptsBothProtocols TestATeamFindsItsRequestsAndWhyTheyFailed
+			TestTheShareOfAnOddPod TestIdleWebSocketsDoNotFloodANewPod`),
 		only("test/e2e/protection", "TestEachClassHasItsOwnSettings_Integration"),
 		only("test/integration/stream", "TestPassthrough"),
 		only("sync/nginx/nginxproc", quicListenerTests),
