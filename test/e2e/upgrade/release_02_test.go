@@ -44,14 +44,9 @@ func newHostWithVIP(t *testing.T, sample, settings string) host {
 	product.Must(t, os.WriteFile(keyFile, read(t, release02+"/gossip.key"), 0o600))
 	h := newHost(t, sample, fmt.Sprintf(settings02, keyFile)+settings)
 	product.Must(t, os.Chmod(h.statePath("gossip.keyring"), 0o600))
-	// The daemon keeps the last valid version of each manifest, in a file that is named after the hash of the manifest's path. The earlier
-	// release read its manifests from /srv/sample/manifests (sampleManifests), but this test uses h.Manifests.
-	lastGoodPath := func(manifest string) string {
-		sum := sha256.Sum256([]byte(manifest))
-		return h.statePath(fmt.Sprintf("manifests-last-good/%x.json", sum[:16]))
-	}
+	// The earlier release read its manifests from /srv/sample/manifests (sampleManifests), but this test uses h.Manifests.
 	for _, name := range []string{"/site.yaml", "/services.yaml", "/torn.yaml"} {
-		product.Must(t, os.Rename(lastGoodPath(sampleManifests+name), lastGoodPath(h.Manifests+name)))
+		product.Must(t, os.Rename(h.lastGoodPath(sampleManifests+name), h.lastGoodPath(h.Manifests+name)))
 	}
 	veth := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
 	veth.PeerName = "eth1"
@@ -134,4 +129,10 @@ func (h host) curl(t *testing.T, arguments ...string) string {
 		return nil
 	}))
 	return string(out)
+}
+
+// lastGoodPath returns the file in which the daemon keeps the last valid version of a manifest.
+func (h host) lastGoodPath(manifest string) string {
+	sum := sha256.Sum256([]byte(manifest))
+	return h.statePath(fmt.Sprintf("manifests-last-good/%x.json", sum[:16]))
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
 	"reflect"
 	"testing"
 
@@ -22,17 +21,13 @@ func TestTheSameManifestsGiveTheBytesOfThePreviousRelease(t *testing.T) {
 	h := sample11.newHost(t)
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release11+"/manifests")))
-	// The daemon must write these again. It needs the stored copy of torn.yaml, because that file is broken.
-	stored, _ := filepath.Glob(h.statePath("manifests-last-good/*"))
 	rewritten := map[string][]byte{}
-	for _, path := range stored {
-		if content := read(t, path); bytes.Contains(content, []byte("sessionPersistence")) {
-			rewritten[path] = content
-			product.Must(t, os.Remove(path))
+	for _, name := range []string{"/gateway-api.yaml", "/sessions.yaml"} {
+		stored := read(t, h.lastGoodPath(sampleManifests+name))
+		if !bytes.Contains(stored, []byte("sessionPersistence")) {
+			t.Fatalf("the stored copy of %s has no sessions", name)
 		}
-	}
-	if len(rewritten) == 0 {
-		t.Fatal("the sample has no stored manifest with sessions")
+		rewritten[h.lastGoodPath(h.Manifests+name)] = stored
 	}
 	product.Must(t, os.Remove(h.statePath("state.log")))
 	product.Must(t, os.Remove(h.statePath("served.json")))
