@@ -167,15 +167,17 @@ func testAContainerEngineWithoutServices(t *testing.T, proxy *viplab.Proxy) {
 }
 
 func testAKilledSpeakerBesideAContainerEngine(t *testing.T, proxy *viplab.Proxy) {
-	lab, a, b := newPairWithPool(t, proxy)
-	startContainerEngine(t, a, b)
+	lab, owner, other := newPairWithPool(t, proxy)
 	lab.Start(t)
-	lab.MoveAllVIPs(t, a)
-	flows := lab.openFlowsAt(t, a)
+	if lab.AwaitSettled(t) != owner {
+		owner, other = other, owner
+	}
+	startContainerEngine(t, owner, other)
+	flows := lab.openFlowsAt(t, owner)
 
-	a.KillVIP(t)
-	a.Cleanup(t)
-	a.StartVIP(t)
+	owner.KillVIP(t)
+	owner.Cleanup(t)
+	owner.StartVIP(t)
 
 	lab.AwaitSettled(t)
 	wantAlive(t, flows)
