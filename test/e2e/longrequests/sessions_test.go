@@ -113,7 +113,8 @@ func TestASessionLeavesItsPodOnlyWhileThatIsFull(t *testing.T) {
 // Only an unanswered probe can make a busy pod look hung. A pod with the default settings shows when that probe would be sent.
 func TestWithoutEjectionABusyPodKeepsItsSessions(t *testing.T) {
 	t.Parallel()
-	s, control := newSite(t, shared.Get(t)), newSite(t, shared.Get(t))
+	g := startGateway(t, "") // Another test's reload would leave the requests to old workers, which send no probes.
+	s, control := newSite(t, g), newSite(t, g)
 	own, cookie, _ := beginSession(s, `headgate.io/eject: "off"`)
 	controlPod, _, _ := beginSession(control, "")
 	product.Until(t, "the pod with the default settings is probed", func() bool { return controlPod.probes.Load() > 0 })
