@@ -48,7 +48,7 @@ test("one host shows what its clients get", async ({ page, gateway }) => {
       await hurry(page);
       expect(await card(page, "Failing routes").innerText()).toContain("No errors in the last half minute");
     });
-    expect(await gateway.command("status")).toContain("RouteFailing");
+    expect(await gateway.command("status")).toContain("requests for site.example.com");
     await (await issue(page, "connection-refused")).getByRole("link", { name: "Details" }).press("Enter");
     await expect(row(page, "").first()).toContainText("shop/dead");
     await open("services/pods?upstream=shop/dead/80");
@@ -66,7 +66,7 @@ test("one host shows what its clients get", async ({ page, gateway }) => {
   await test.step("one success ends the attention", async () => {
     gateway.write("manifests/site.yaml", manifests([ingress("site", { "/": "dead" }), ...service("dead", [true])]));
     await eventually(async () => expect(await gateway.request("site.example.com")).toBe(200));
-    await eventually(async () => expect(await gateway.command("status")).not.toContain("RouteFailing"));
+    await eventually(async () => expect(await gateway.command("status")).not.toContain("requests for site.example.com"));
   });
 
   await test.step("Back keeps the position in a list", async () => {
@@ -173,7 +173,7 @@ test("a standby names the host with the traffic, and a drain counts the open con
   await expect(card(page, "Edge hosts")).toContainText("no HTTP connection is open");
 
   await test.step("the failures of a host end when it loses the VIP", () =>
-    eventually(async () => expect(await gateway.command("status")).not.toContain("RouteFailing")));
+    eventually(async () => expect(await gateway.command("status")).not.toContain("requests for site.example.com")));
 
   await eventually(async () => {
     expect(await second.request("site.example.com")).toBe(502);
