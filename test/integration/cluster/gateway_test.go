@@ -102,11 +102,12 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 		g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
 	g.awaitJSONPath(t, "BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name}", "web")
 	// The names of the features depend on the release of the CRDs, which the host looks up only once a minute, or when the class changes.
-	// The next step needs a status that is up to date, so change the class, and wait until the name of release 1.6 has gone.
+	// The next step needs a status that is up to date, so change the class, and wait for its generation and the new names.
 	g.patch(t, "GatewayClass/ours", "{op: add, path: /spec/description, value: upgraded}")
 	const retryFeatures = `{.status.supportedFeatures[?(@.name=="HTTPRouteRetry")].name}` +
 		`{.status.supportedFeatures[?(@.name=="HTTPRouteRetryCodes")].name}`
-	g.awaitJSONPath(t, "GatewayClass/ours", "{.status."+acceptedCondition+".status} "+retryFeatures, "True HTTPRouteRetryCodes")
+	g.awaitJSONPath(t, "GatewayClass/ours",
+		"{.status."+acceptedCondition+".status} {.status."+acceptedCondition+".observedGeneration} "+retryFeatures, "True 2 HTTPRouteRetryCodes")
 }
 
 // testRouteStatus checks that headgate updates only its own entries in a route's status, and preserves those of other controllers.
