@@ -93,9 +93,13 @@ func (p *podGroup) service(annotations string) string {
 	return product.Service{Name: p.name, Annotations: annotations}.At(p.addresses...)
 }
 
-// send sends requests to the gateways in turn. Each begins once the previous one has ended or is being held. It returns how many have not
-// ended with status 200, apart from the held ones.
+// send sends requests to the gateways in turn. Each begins once the previous one is being held or has left its pod's backlog. It returns
+// how many have not ended with status 200, apart from the held ones.
 func (p *podGroup) send(count int, gateways ...*product.Gateway) (failed int) {
+	var masters []int
+	for _, g := range gateways {
+		masters = append(masters, g.Status(p.t).Proxy.MasterPID)
+	}
 	for i := range count {
 		ended := make(chan httpclient.Response, 1)
 		client := gateways[i%len(gateways)].HTTPClient()
@@ -107,6 +111,7 @@ func (p *podGroup) send(count int, gateways ...*product.Gateway) (failed int) {
 			}
 		case <-p.held:
 		}
+		product.AwaitIdleWorkers(p.t, masters[i%len(masters)])
 	}
 	return failed
 }
@@ -230,9 +235,8 @@ func TestManyWorkersOnTwoHostsAvoidABusyPod(t *testing.T) {
 	first := startWith(t, fmt.Sprintf(proxyWith, 32), pods.service(""), pods.ingress())
 	second := startWith(t, fmt.Sprintf(proxyWith, 1), pods.service(""), pods.ingress())
 	pods.send(320, first, second)
-	// Its share is 80, and with an estimate in each worker it would get about 45. It also keeps a turn if the other pods seem behind, as
-	// they do while workers wait for a core between a response and its log phase.
-	pods.expectCount(0, 6, 28)
+	// Its share is 80, and with an estimate in each worker it would get about 45.
+	pods.expectCount(0, 6, 16)
 
 	// Right after a turn that it has kept, the pod loses the next seven. With a new estimate, it would keep the first of them.
 	before := pods.counts[0].Load()

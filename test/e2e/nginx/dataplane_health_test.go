@@ -11,12 +11,23 @@ import (
 
 func defaultRequest() testRequest { return testRequest{host: "a.test", path: "/"} }
 
+// sendInTurn lets each request end in its worker before the next begins. No peer then has a backlog, so the peers take turns.
+func (p *testProxy) sendInTurn(count int) (statuses map[int]int) {
+	p.t.Helper()
+	statuses = map[int]int{}
+	for range count {
+		statuses[p.send(defaultRequest()).Status]++
+		p.awaitIdleWorkers()
+	}
+	return statuses
+}
+
 // By default, three consecutive failures eject a peer. When one nginx worker ejects a peer, the other worker must avoid that peer at once.
 func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 	t.Parallel()
 	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResponds) // bad starts to fail further below
 	// With the route's defaults, a request that is reset is retried on the other peer, and the client still gets 200.
-	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(good, bad)}, nil)
+	p := serveUpstream(t, &model.Upstream{Algorithm: model.RoundRobin, Peers: modelPeers(good, bad)}, nil)
 	workers := p.workerPIDs()
 	// Let both workers use both peers while they are healthy.
 	for _, w := range workers {
@@ -79,10 +90,9 @@ func TestEjectedPeerReturns(t *testing.T) {
 		}
 		return nil
 	})
+	// The failed try is still in the peer's backlog, so it may give away seven turns. The ninth round covers the workers' partial ones.
 	before := bad.requests.Load()
-	for range 4 {
-		p.send(defaultRequest())
-	}
+	p.sendInTurn(9 * 2)
 	if bad.requests.Load() == before {
 		t.Error("the peer gets no requests after its return")
 	}
@@ -98,16 +108,7 @@ func TestOnlyListedStatusesEjectAPeer(t *testing.T) {
 	bad.status.Store(503)
 	u := model.Upstream{Peers: modelPeers(good, bad)}
 	p := serveUpstream(t, &u, nil)
-	count503Responses := func() (count int) {
-		for range 12 {
-			if p.send(defaultRequest()).Status == 503 {
-				count++
-				p.awaitIdleWorkers() // the worker records the failure only after it has sent the response
-			}
-		}
-		return count
-	}
-	if n := count503Responses(); n < 5 { // about half of the requests go to the bad peer
+	if n := p.sendInTurn(12)[503]; n < 5 { // about half of the requests go to the bad peer
 		t.Errorf("%d of 12 requests got the peer's 503", n)
 	}
 	if n := p.peerReport().ejected(); n != 0 {
@@ -116,7 +117,7 @@ func TestOnlyListedStatusesEjectAPeer(t *testing.T) {
 	ejectOn503 := u
 	ejectOn503.Ejection = model.Ejection{Failures: 2, Statuses: []uint16{503}}
 	p.setUpstream(&ejectOn503)
-	if n := count503Responses(); n != 2 {
+	if n := p.sendInTurn(12)[503]; n != 2 {
 		t.Errorf("%d requests got 503 before the peer was ejected, want 2", n)
 	}
 }
@@ -130,10 +131,7 @@ func TestPanicModeUsesAllPeers(t *testing.T) {
 	}, nil)
 	peers[0].status.Store(500)
 	peers[1].status.Store(500)
-	for range 12 {
-		p.send(defaultRequest())
-	}
-	p.awaitIdleWorkers()
+	p.sendInTurn(12)
 	if s := p.peerReport(); s.ejected() != 2 || !s.Panic {
 		t.Fatalf("%+v", s)
 	}
@@ -141,9 +139,7 @@ func TestPanicModeUsesAllPeers(t *testing.T) {
 	for _, peer := range peers {
 		before = append(before, peer.requests.Load())
 	}
-	for range 12 {
-		p.send(defaultRequest())
-	}
+	p.sendInTurn(12)
 	for i, peer := range peers {
 		if peer.requests.Load() == before[i] {
 			t.Errorf("peer %d gets no requests in panic", i)
@@ -167,10 +163,8 @@ func TestDownPeers(t *testing.T) {
 	allDown := model.Upstream{Peers: modelPeers(up, down)}
 	allDown.Peers[0].Down, allDown.Peers[1].Down = true, true
 	p.setUpstream(&allDown)
-	for range 8 {
-		if got := p.send(defaultRequest()); got.Status != 200 {
-			t.Errorf("all are down: %d", got.Status)
-		}
+	if statuses := p.sendInTurn(8); statuses[200] != 8 {
+		t.Errorf("all are down: responses by status: %v", statuses)
 	}
 	// The peer "up" has received all 8 requests of the first loop, so a count of 8 means that it got none in the second.
 	if down.requests.Load() == 0 || up.requests.Load() == 8 {
@@ -214,10 +208,9 @@ func TestSlowStart(t *testing.T) {
 		}
 		return nil
 	})
+	p.awaitIdleWorkers()
 	before := third.requests.Load()
-	for range 20 {
-		p.send(defaultRequest())
-	}
+	p.sendInTurn(20)
 	if got := third.requests.Load() - before; got < 8 {
 		t.Errorf("after its slow start it gets %d of 20 requests", got)
 	}

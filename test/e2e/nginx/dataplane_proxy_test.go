@@ -180,11 +180,7 @@ func (p *testProxy) startNginx() {
 // the client already has the response.
 func (p *testProxy) awaitIdleWorkers() {
 	p.t.Helper()
-	for _, pid := range p.workerPIDs() {
-		product.Until(p.t, fmt.Sprintf("worker %d is idle", pid), func() bool {
-			return !process.IsBusyState(process.ByPID(pid).State())
-		})
-	}
+	product.AwaitIdleWorkers(p.t, p.cmd.Process.Pid)
 }
 
 // stopAndCheckLog stops nginx, and fails the test if the error log has an unexpected alert or Lua error.

@@ -31,9 +31,10 @@ func withLongTimeouts(tries int) func(*model.Route) {
 	}
 }
 
+// unrestrictedUpstream keeps sending a bad peer its full share of the requests.
 func unrestrictedUpstream(peers ...model.Peer) *model.Upstream {
 	return &model.Upstream{
-		Peers: peers, Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true},
+		Algorithm: model.RoundRobin, Peers: peers, Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true},
 	}
 }
 

@@ -42,6 +42,15 @@ func Suspend(tb testing.TB, pid int) (resume func()) {
 	return resume
 }
 
+// AwaitIdleWorkers waits until each worker of an nginx master has slept. A worker records the end of a request only after it has sent the
+// response, so on a busy machine another worker can get the client's next request first.
+func AwaitIdleWorkers(tb testing.TB, master int) {
+	tb.Helper()
+	for _, pid := range Children(tb, master) {
+		Until(tb, fmt.Sprintf("worker %d is idle", pid), func() bool { return !process.IsBusyState(process.ByPID(pid).State()) })
+	}
+}
+
 // inState returns a check that passes if the process is gone or in one of the states of proc(5), such as T for stopped and Z for a zombie.
 func inState(pid int, states string) func() error {
 	return func() error {
