@@ -8,6 +8,7 @@ import (
 
 	"headgate/api/admin"
 	"headgate/gateway/compose"
+	"headgate/gateway/failure"
 	"headgate/internal/health"
 	"headgate/internal/statefile"
 	"headgate/ops/symptoms"
@@ -59,8 +60,7 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 	if now.Sub(s.failingRoutesAt) >= failingRoutesInterval {
 		s.failingRoutesAt = now
 		meter := &rp.telemetry.traffic
-		rp.endStreaksOfRemovedRoutes()
-		recent := traffic.Traffic{Failing: meter.Failing(maxFailingRoutes), Failures: meter.Failures(), Streaks: meter.Streaks()}
+		recent := traffic.Traffic{Failing: meter.Failing(maxFailingRoutes), Failures: meter.Failures(), Streaks: rp.streaksOfServedRoutes()}
 		s.failingRoutes = symptoms.FailingRoutes(recent, rp.whyClosed)
 		s.manyRetries = s.retryDetector.Observe(now, meter.Retries(symptoms.MinRetriedServices))
 	}
@@ -101,13 +101,23 @@ func (s *symptomState) dismissLosses(gracePeriod time.Duration) bool {
 	return s.lossDetector.Accept()
 }
 
-func (rp *reporter) endStreaksOfRemovedRoutes() {
+// streaksOfServedRoutes also ends the streaks of removed routes. Before the first build it ends none, because the outline of the stored
+// state lacks the routes of unmatched requests.
+func (rp *reporter) streaksOfServedRoutes() []failure.Summary {
 	meter := &rp.telemetry.traffic
-	for _, streak := range meter.Streaks() {
-		if table, _ := rp.routeTable(); !table.HasRoute(traffic.RouteOf(streak)) {
-			meter.EndStreak(traffic.RouteOf(streak))
-		}
+	streaks := meter.Streaks()
+	if len(streaks) == 0 {
+		return nil
 	}
+	table, isBuilt := rp.routeTable()
+	return slices.DeleteFunc(streaks, func(streak failure.Summary) bool {
+		route := traffic.RouteOf(streak)
+		isRemoved := isBuilt && !table.HasRoute(route)
+		if isRemoved {
+			meter.EndStreak(route)
+		}
+		return isRemoved
+	})
 }
 
 func (rp *reporter) whyClosed(key traffic.RouteKey) (why, problemID string) {

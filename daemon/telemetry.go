@@ -29,13 +29,10 @@ func newTelemetry(env *environment, plane *dataPlane, status func() admin.Status
 }
 
 func (tm *telemetry) meterTraffic(ctx context.Context) error {
-	servedVIPs := 0
 	return tm.traffic.Run(ctx, traffic.Config{
-		HasLostTraffic: func(ctx context.Context) bool {
-			group, before := tm.plane.groupStatus(ctx), servedVIPs
-			servedVIPs = group.CountVIPsOf(string(group.Host))
-			isStandby := servedVIPs == 0 && len(group.VIPs) > 0
-			return servedVIPs < before || isStandby
+		CountVIPs: func(ctx context.Context) (served, all int) {
+			group := tm.plane.groupStatus(ctx)
+			return group.CountVIPsOf(string(group.Host)), len(group.VIPs)
 		},
 		// The file keeps the statistics of the last hour across a restart of the daemon.
 		File: filepath.Join(tm.env.config.RuntimeDir, "admin", "traffic.json"), Log: tm.env.log.With("component", "traffic"),

@@ -96,9 +96,19 @@ func ClosingProblem(sorted []problem.Problem, route *model.Route) (_ admin.Probl
 }
 
 // HasRoute reports whether requests can still be counted under key. They cannot once the route is deleted, or leads to another Service.
-func (t Table) HasRoute(key traffic.RouteKey) bool {
-	return slices.ContainsFunc(t.Model.Hosts, func(host *model.Host) bool {
-		hasKey := func(route *model.Route) bool { return route != nil && trafficKey(host, route) == key }
-		return string(host.Name) == key.Host && (hasKey(host.Rest) || slices.ContainsFunc(host.Routes, hasKey))
-	})
+func (t Table) HasRoute(key traffic.RouteKey) bool { return len(t.routesOf(key)) > 0 }
+
+// routesOf returns the routes whose requests are counted under key.
+func (t Table) routesOf(key traffic.RouteKey) (routes []*model.Route) {
+	for _, host := range t.Model.Hosts {
+		if string(host.Name) != key.Host {
+			continue
+		}
+		for _, route := range slices.Concat(host.Routes, []*model.Route{host.Rest}) {
+			if route != nil && trafficKey(host, route) == key {
+				routes = append(routes, route)
+			}
+		}
+	}
+	return routes
 }

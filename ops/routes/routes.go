@@ -182,28 +182,20 @@ func (t Table) unavailableReason(route *model.Route) string {
 // key identifies one series of the traffic statistics. A series covers all paths with the same host, object and Service port. The result
 // describes the first closed path among them, or is "" if none is closed.
 func (t Table) ClosedReason(key traffic.RouteKey) (why, problemID string) {
-	for _, host := range t.Model.Hosts {
-		if string(host.Name) != key.Host {
-			continue
+	for _, route := range t.routesOf(key) {
+		if route.Unavailable != "" {
+			if p, found := ClosingProblem(t.Problems, route); found {
+				problemID = p.ID()
+			}
+			return route.Match.Path.Value + " fails closed: " + route.Unavailable, problemID
 		}
-		for _, route := range host.Routes {
-			if trafficKey(host, route) != key {
-				continue
-			}
-			if route.Unavailable != "" {
-				if p, found := ClosingProblem(t.Problems, route); found {
-					problemID = p.ID()
-				}
-				return route.Match.Path.Value + " fails closed: " + route.Unavailable, problemID
-			}
-			if len(route.Closings) > 0 {
-				// A closing names requests that an otherwise working route rejects. For example, a public route for "/" has a closing for /admin, if
-				// another object protects that path.
-				closing := route.Closings[0]
-				protector := closing.For
-				return fmt.Sprintf("%s fails closed: %s %s/%s restricts access to it",
-					closing.Match.Path.Value, protector.Kind, protector.Namespace, protector.Name), ""
-			}
+		if len(route.Closings) > 0 {
+			// A closing names requests that an otherwise working route rejects. For example, a public route for "/" has a closing for /admin, if
+			// another object protects that path.
+			closing := route.Closings[0]
+			protector := closing.For
+			return fmt.Sprintf("%s fails closed: %s %s/%s restricts access to it",
+				closing.Match.Path.Value, protector.Kind, protector.Namespace, protector.Name), ""
 		}
 	}
 	return "", ""

@@ -74,6 +74,8 @@ type Meter struct {
 	failures  failureHistory
 	streaks   map[string]streak // by label
 	upstreams upstreamHistory
+	// servedVIPs is 0 without streaks, so that a VIP that has left earlier does not end a later one.
+	servedVIPs int
 }
 
 func (m *Meter) advanceWindow(now time.Time) {

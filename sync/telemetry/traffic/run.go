@@ -19,8 +19,8 @@ type Config struct {
 	FetchReport func(context.Context) ([]byte, error)
 	// FetchFailures returns the workers' reports of failed requests and about upstreams. It may be nil.
 	FetchFailures func(context.Context) ([]byte, error)
-	// HasLostTraffic reports whether a VIP has left this host. It may be nil.
-	HasLostTraffic func(context.Context) bool
+	// CountVIPs returns how many VIPs this host serves, and how many its group has. It may be nil.
+	CountVIPs func(context.Context) (served, all int)
 	// File stores the statistics of the last hour across a restart of the daemon.
 	File string
 	Log  *slog.Logger
@@ -53,7 +53,9 @@ func (m *Meter) Run(ctx context.Context, c Config) error {
 			m.Add(now, report)
 		}
 		log.write(now, failures)
-		m.endStreaksIf(func() bool { return c.HasLostTraffic != nil && c.HasLostTraffic(ctx) })
+		if c.CountVIPs != nil {
+			m.endStreaksIfVIPsLeft(func() (int, int) { return c.CountVIPs(ctx) })
+		}
 	}
 }
 

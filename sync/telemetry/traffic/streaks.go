@@ -42,16 +42,21 @@ func (m *Meter) addToStreaks(now time.Time, groups []failureGroup) {
 	}
 }
 
-// endStreaksIf asks only if there are streaks. It ends all of them if the host gets no more requests that could.
-func (m *Meter) endStreaksIf(hasLostTraffic func() bool) {
+// endStreaksIfVIPsLeft ends all streaks if the host gets no more requests that could. It asks for the VIPs only while there are streaks.
+func (m *Meter) endStreaksIfVIPsLeft(countVIPs func() (served, all int)) {
 	m.mu.RLock()
 	hasStreaks := len(m.streaks) > 0
 	m.mu.RUnlock()
-	if hasStreaks && hasLostTraffic() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
+	served, all := 0, 0
+	if hasStreaks {
+		served, all = countVIPs()
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if isStandby := served == 0 && all > 0; isStandby || served < m.servedVIPs {
 		m.streaks = nil
 	}
+	m.servedVIPs = served
 }
 
 // EndStreak is for a route that is gone, and so gets no request that could end its streak.

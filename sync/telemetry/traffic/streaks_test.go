@@ -6,6 +6,15 @@ import (
 	"testing"
 )
 
+// servesOfTwoVIPs returns one poll for each count.
+func servesOfTwoVIPs(counts ...int) func(*Meter, int) {
+	return func(m *Meter, _ int) {
+		for _, served := range counts {
+			m.endStreaksIfVIPsLeft(func() (int, int) { return served, 2 })
+		}
+	}
+}
+
 func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 	const pause = 120 // seconds between two requests
 	label := string(AppendLabel(nil, "a.test", shop))
@@ -40,8 +49,15 @@ func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 		"eleven minutes later": {reason: "connection-refused", requests: 5, then: func(m *Meter, second int) {
 			m.addFailures(atSecond(second+660), nil)
 		}},
-		"the VIP has left": {reason: "connection-refused", requests: 5, then: func(m *Meter, _ int) {
-			m.endStreaksIf(func() bool { return true })
+		"the VIP has left":         {reason: "connection-refused", requests: 5, then: servesOfTwoVIPs(0)},
+		"one of two VIPs has left": {reason: "connection-refused", requests: 5, then: servesOfTwoVIPs(2, 1)},
+		"a VIP has arrived":        {reason: "connection-refused", requests: 5, want: true, then: servesOfTwoVIPs(1, 2)},
+		"a VIP has left between two streaks": {reason: "connection-refused", requests: 5, want: true, then: func(m *Meter, second int) {
+			servesOfTwoVIPs(2)(m, second)
+			m.EndStreak(ParseLabel(label))
+			servesOfTwoVIPs(1)(m, second)
+			m.addFailures(atSecond(second+2), reportedFailures(atSecond(second+2), label, "connection-refused", 5))
+			servesOfTwoVIPs(1)(m, second)
 		}},
 	} {
 		var m Meter
