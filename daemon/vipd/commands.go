@@ -80,10 +80,7 @@ func (p *Process) move(ctx context.Context, args vipclient.Order) (string, error
 }
 
 func findVIP(s vipclient.Status, name string) *speaker.VIPStatus {
-	hasThisIP := func(cidr string) bool {
-		ip, _, _ := strings.Cut(cidr, "/")
-		return ip == name
-	}
+	hasThisIP := func(entry string) bool { return speaker.IPOf(entry).String() == name }
 	for i, v := range s.VIPs {
 		if v.Name == name || slices.ContainsFunc(v.Addresses, hasThisIP) {
 			return &s.VIPs[i]
@@ -168,9 +165,8 @@ func (p *Process) adviseOnPendingServices() string {
 		if p.services == nil || v.Owner != s.Host || isKnownElsewhere {
 			continue
 		}
-		for _, text := range v.Addresses {
-			ip, _, _ := strings.Cut(text, "/")
-			address, _ := netip.ParseAddr(ip)
+		for _, entry := range v.Addresses {
+			address := speaker.IPOf(entry)
 			for _, object := range p.services.ObjectsAt(address) {
 				advice = append(advice, drift.PinAdvice(object, address))
 			}

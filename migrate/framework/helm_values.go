@@ -126,7 +126,7 @@ func (c *Conversion) chartOf(release *Object) string {
 	ref := release.Get("spec.chartRef")
 	name := ref.Key("name").peekText()
 	// A release names its chart either directly in spec.chart, or through a chartRef to an OCIRepository. That object can have any name. If it
-	// is not named like one of the product's charts, its URL tells which chart it holds.
+	// is not named like one of the product's charts, its URL shows which chart it holds.
 	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), release.Namespace), name)
 	if source != nil && !slices.Contains(c.product.Charts, name) {
 		return source.Get("spec.url").peekText()

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"headgate/config"
+	"headgate/internal/ordered"
 )
 
 // An in-place migration serves the old gateway's objects unchanged ("adopts" them) wherever possible. It starts like any other
@@ -25,38 +26,23 @@ type Adoption struct {
 	Classes  []config.IngressClass
 	Gateways []config.Gateway
 
-	policies orderedSet[string, config.DefaultPolicy] // by their JSON
-	objects  orderedSet[*Object, *Object]
+	policies ordered.Set[string, config.DefaultPolicy] // by their JSON
+	objects  ordered.Set[*Object, *Object]
 }
 
-// orderedSet keeps the first value of each key, in the order of insertion. The zero value is empty.
-type orderedSet[K comparable, V any] struct {
-	values []V
-	has    map[K]bool
-}
-
-func (s *orderedSet[K, V]) add(key K, value V) {
-	if s.has == nil {
-		s.has = map[K]bool{}
-	}
-	if !s.has[key] {
-		s.has[key], s.values = true, append(s.values, value)
-	}
-}
-
-func (a *Adoption) Policies() []config.DefaultPolicy { return a.policies.values }
+func (a *Adoption) Policies() []config.DefaultPolicy { return a.policies.Values() }
 
 // Objects returns the Ingresses, routes, Gateways and ListenerSets that headgate serves as they are.
-func (a *Adoption) Objects() []*Object { return a.objects.values }
+func (a *Adoption) Objects() []*Object { return a.objects.Values() }
 
 func (a *Adoption) include(objects ...*Object) {
 	for _, o := range objects {
-		a.objects.add(o, o)
+		a.objects.Add(o, o)
 	}
 }
 
 // The receiver may be nil.
-func (a *Adoption) Includes(o *Object) bool { return a != nil && a.objects.has[o] }
+func (a *Adoption) Includes(o *Object) bool { return a != nil && a.objects.Has(o) }
 
 // "" stands for the Ingresses without a class. The receiver may be nil.
 func (a *Adoption) servesClass(name string) bool {

@@ -216,7 +216,7 @@ func (c *Conversion) withFingerprint(referrer *Object, toReplace claim.Replaced)
 }
 
 func (c *Conversion) addEntry(entry config.DefaultPolicy) {
-	c.Adoption.policies.add(report.CompactJSON(entry), entry)
+	c.Adoption.policies.Add(report.CompactJSON(entry), entry)
 }
 
 func appendUnique[T comparable](list []T, more ...T) []T {

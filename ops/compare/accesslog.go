@@ -75,17 +75,16 @@ func (p *Plan) addLine(line string) string {
 	for _, host := range hosts {
 		object := p.objectFor(host, path)
 		r := request{method: e.method, scheme: e.scheme, host: host, target: e.target, object: object}
-		// r.String() hides the query values, so /search?q=a and /search?q=b get the same key, and only the first is kept. p.add stores keys of
-		// its own in p.seen, so the prefix "logged " keeps the two kinds apart.
-		dedupKey := "logged " + r.String()
-		if p.seen[dedupKey] {
+		// r.String() hides the query values, so /search?q=a and /search?q=b get the same key, and only the first is kept.
+		description := r.String()
+		if p.logged.Has(description) {
 			continue
 		}
-		if p.MaxFromLog > 0 && len(p.requests) >= p.MaxFromLog {
+		if p.MaxFromLog > 0 && p.Len() >= p.MaxFromLog {
 			return "because of --max-requests"
 		}
 		p.add(r)
-		p.seen[dedupKey] = true
+		p.logged.Add(description, struct{}{})
 	}
 	return ""
 }

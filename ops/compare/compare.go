@@ -46,7 +46,7 @@ func Run(ctx context.Context, plan *Plan, o Options) (Report, error) {
 	if len(schemes) == 0 {
 		return Report{}, ErrNoCommonScheme
 	}
-	requests := slices.DeleteFunc(slices.Clone(plan.requests), func(req request) bool { return !slices.Contains(schemes, req.scheme) })
+	requests := slices.DeleteFunc(slices.Clone(plan.requests.Values()), func(r request) bool { return !slices.Contains(schemes, r.scheme) })
 	if o.Progress != nil {
 		o.Progress(0, len(requests))
 	}
@@ -73,14 +73,14 @@ func Run(ctx context.Context, plan *Plan, o Options) (Report, error) {
 	if notCompared := len(requests) - report.Requests; notCompared > 0 {
 		plan.Note("interrupted; requests that were not compared: %d", notCompared)
 	}
-	report.Notes = append([]string{}, plan.notes...)
+	report.Notes = append([]string{}, plan.Notes()...)
 	return report, nil
 }
 
 func (p *Plan) commonSchemes(a, b Address) (schemes []string) {
 	for _, scheme := range []string{schemeHTTP, schemeHTTPS} {
 		switch {
-		case !slices.ContainsFunc(p.requests, func(r request) bool { return r.scheme == scheme }):
+		case !slices.ContainsFunc(p.requests.Values(), func(r request) bool { return r.scheme == scheme }):
 		case a.port(scheme) == 0 || b.port(scheme) == 0:
 			p.Note("%s is not compared, because one of the two addresses has no port for that scheme", scheme)
 		default:

@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"headgate/internal/ordered"
 )
 
 // Plan collects the requests to send to both gateways. Set its fields, call AddObjects with the Ingresses and routes, and then call
@@ -26,10 +28,9 @@ type Plan struct {
 	rules      []*rule
 	byHost     map[string][]*rule // the same rules by their host, which may be a wildcard, or "" for any host
 	byUpstream map[string][]*rule // the same rules by their backend's name in an access log, such as "shop-web-80"
-	requests   []request
-	seen       map[string]bool // the keys of the requests so far, to skip duplicates
-	notes      []string
-	noted      map[string]bool // the same notes, to skip duplicates
+	requests   ordered.Set[string, request]
+	logged     ordered.Set[string, struct{}] // the descriptions of the requests that came from an access log
+	notes      ordered.Set[string, string]
 }
 
 // request is sent to both gateways. Its target and header may hold secrets.
@@ -53,18 +54,13 @@ func (r request) String() string {
 // log where the request came from.
 const probeLabel = "headgate-compare"
 
-func (p *Plan) Len() int { return len(p.requests) }
+func (p *Plan) Len() int { return len(p.requests.Values()) }
 
-func (p *Plan) Notes() []string { return p.notes }
+func (p *Plan) Notes() []string { return p.notes.Values() }
 
 func (p *Plan) Note(format string, args ...any) {
-	if p.noted == nil {
-		p.noted = map[string]bool{}
-	}
-	if text := fmt.Sprintf(format, args...); !p.noted[text] {
-		p.noted[text] = true
-		p.notes = append(p.notes, text)
-	}
+	text := fmt.Sprintf(format, args...)
+	p.notes.Add(text, text)
 }
 
 // FromObjects adds requests for each path of each host, for a path below each prefix, and for the root of each host.
@@ -184,11 +180,5 @@ func (p *Plan) add(r request) {
 		}
 		return
 	}
-	if p.seen == nil {
-		p.seen = map[string]bool{}
-	}
-	if key := fmt.Sprint(r.method, r.scheme, "://", r.host, r.target, r.header); !p.seen[key] {
-		p.seen[key] = true
-		p.requests = append(p.requests, r)
-	}
+	p.requests.Add(fmt.Sprint(r.method, r.scheme, "://", r.host, r.target, r.header), r)
 }

@@ -71,7 +71,7 @@ func newTestPlan(p Plan, text string) *Plan {
 // the object from which the request was derived, for example "GET shop.test/cart Ingress shop/web". If the request has the header X-Beta,
 // its value comes before the object.
 func describePlan(p *Plan) (lines []string) {
-	for _, r := range p.requests {
+	for _, r := range p.requests.Values() {
 		if r.scheme == schemeHTTPS {
 			line := r.method + " " + r.host + r.target + " " + r.header.Get("X-Beta") + " " + r.object
 			lines = append(lines, strings.Join(strings.Fields(line), " ")) // removes the extra spaces that empty parts leave

@@ -3,7 +3,9 @@ package speaker
 import (
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"headgate/vip/election"
@@ -80,6 +82,13 @@ type VIPStatus struct {
 	IsLastServer bool `json:"needed,omitempty"`
 	// Converging is set while routers may still send packets here after a withdrawal.
 	Converging bool `json:"converging,omitempty"`
+}
+
+// IPOf returns the IP address in an entry of VIPStatus.Addresses.
+func IPOf(entry string) netip.Addr {
+	text, _, _ := strings.Cut(entry, "/")
+	ip, _ := netip.ParseAddr(text)
+	return ip
 }
 
 // Occupied is an address, and the hardware address of the machine that has it.

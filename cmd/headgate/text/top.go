@@ -16,6 +16,7 @@ import (
 	"headgate/ops/overview"
 	"headgate/ops/services"
 	"headgate/sync/telemetry/traffic"
+	"headgate/vip/speaker"
 )
 
 // TopView holds the display options of `headgate top`, a live overview of traffic and health. The zero value has no size limit and
@@ -195,9 +196,8 @@ func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
 
 func formatVIPDetails(vip overview.VIP) string {
 	var addresses, parts []string
-	for _, text := range vip.Addresses {
-		// An entry is an address followed by "/", the prefix length and the interface.
-		if address, _, _ := strings.Cut(text, "/"); address != vip.Name {
+	for _, entry := range vip.Addresses {
+		if address := speaker.IPOf(entry).String(); address != vip.Name {
 			addresses = append(addresses, address)
 		}
 	}
