@@ -152,8 +152,7 @@ func (ct *configTranslator) verifyTLS(ctx context.Context, c config.Config, layo
 		return err
 	}
 	err = ct.plane.proxy.Test(ctx, nginxproc.Conf{Text: conf.Text})
-	var refused *nginxproc.ConfError
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*nginxproc.ConfError](err); ok {
 		return errors.New(admin.OneLine(refused.Message))
 	}
 	return nil

@@ -106,7 +106,7 @@ func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error)
 		return nil, fmt.Errorf("make a client: %w", err)
 	}
 	class := &networkingv1.IngressClass{
-		ObjectMeta: metav1.ObjectMeta{Name: "headgate"}, Spec: networkingv1.IngressClassSpec{Controller: "headgate.io/ingress"},
+		Name: "headgate", Spec: networkingv1.IngressClassSpec{Controller: "headgate.io/ingress"},
 	}
 	if _, err := c.Client.NetworkingV1().IngressClasses().Create(ctx, class, metav1.CreateOptions{}); err != nil {
 		return nil, fmt.Errorf("create the class: %w", err)
@@ -170,7 +170,7 @@ func (c *Cluster) WriteUnwatched(ctx context.Context, n int) error {
 }
 
 func unwatchedConfigMap(text string) *corev1.ConfigMap {
-	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "unwatched"}, Data: map[string]string{"text": text}}
+	return &corev1.ConfigMap{Name: "unwatched", Data: map[string]string{"text": text}}
 }
 
 func endpointSlice(service string, endpoints ...string) *discoveryv1.EndpointSlice {
@@ -178,7 +178,7 @@ func endpointSlice(service string, endpoints ...string) *discoveryv1.EndpointSli
 	port := int32(BackendPort)
 	protocol := corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{
-		ObjectMeta:  metav1.ObjectMeta{Name: service + "-1", Labels: map[string]string{discoveryv1.LabelServiceName: service}},
+		Name: service + "-1", Labels: map[string]string{discoveryv1.LabelServiceName: service},
 		AddressType: discoveryv1.AddressTypeIPv4,
 		Ports:       []discoveryv1.EndpointPort{{Name: &name, Port: &port, Protocol: &protocol}},
 	}
@@ -216,7 +216,7 @@ func Ingress(name, service string, paths ...string) *networkingv1.Ingress {
 		})
 	}
 	return &networkingv1.Ingress{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Name: name,
 		Spec: networkingv1.IngressSpec{
 			IngressClassName: &class,
 			Rules:            []networkingv1.IngressRule{{Host: name + ".test", IngressRuleValue: networkingv1.IngressRuleValue{HTTP: rule}}},

@@ -34,7 +34,7 @@ func (c *Cluster) PatchPolicy(ctx context.Context, name, spec string) error {
 }
 
 func (c *Cluster) CreateSecret(ctx context.Context, name string, entries map[string]string) error {
-	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: name}, StringData: entries}
+	secret := &corev1.Secret{Name: name, StringData: entries}
 	if _, err := c.Client.CoreV1().Secrets(Namespace).Create(ctx, secret, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create secret %s: %w", name, err)
 	}

@@ -166,7 +166,7 @@ func TestOptionsSelectRows(t *testing.T) {
 		if missing := without(strings.Fields(c.has), keys); len(missing) > 0 {
 			t.Errorf("%+v must also select %q", c.options, missing)
 		}
-		for _, unwanted := range strings.Fields(c.lacks) {
+		for unwanted := range strings.FieldsSeq(c.lacks) {
 			if slices.Contains(keys, unwanted) {
 				t.Errorf("%+v must not select %s", c.options, unwanted)
 			}

@@ -97,13 +97,13 @@ func rollOutUnderLoad(ctx context.Context, c *cluster.Cluster, gateway *edge.Gat
 func deploy(ctx context.Context, c *cluster.Cluster, opts options) error {
 	labels := map[string]string{"app": appName}
 	service := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: appName},
+		Name: appName,
 		Spec: corev1.ServiceSpec{
 			Selector: labels, Ports: []corev1.ServicePort{{Name: "http", Port: 80, TargetPort: intstr.FromInt32(cluster.BackendPort)}},
 		},
 	}
 	deployment := &appsv1.Deployment{
-		ObjectMeta: metav1.ObjectMeta{Name: appName},
+		Name: appName,
 		Spec: appsv1.DeploymentSpec{
 			Replicas: &opts.replicas, Selector: &metav1.LabelSelector{MatchLabels: labels},
 			Template: corev1.PodTemplateSpec{

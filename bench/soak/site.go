@@ -92,7 +92,7 @@ func (s *site) createServices(t testing.TB) {
 }
 
 func (s *site) createIngresses(t testing.TB) {
-	s.createSecret(t, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "users"}, Data: map[string][]byte{"auth": []byte(passwordFile)}})
+	s.createSecret(t, &corev1.Secret{Name: "users", Data: map[string][]byte{"auth": []byte(passwordFile)}})
 	for _, name := range s.ingressNames {
 		s.createSecret(t, tlsSecret(name, issueCertificate(t, name)))
 		ingress := withAnnotations(cluster.Ingress(name, name, cluster.FivePaths()...), featureAnnotations()[name])
@@ -195,7 +195,7 @@ func issueCertificate(t testing.TB, name string) *tls.Certificate {
 
 func tlsSecret(name string, c *tls.Certificate) *corev1.Secret {
 	return &corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Name: name}, Type: corev1.SecretTypeTLS,
+		Name: name, Type: corev1.SecretTypeTLS,
 		Data: map[string][]byte{corev1.TLSCertKey: testcert.CertificatePEM(c), corev1.TLSPrivateKeyKey: testcert.KeyPEM(c)},
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -45,8 +46,8 @@ func New() (*Stage, error) {
 // Close stops all processes in reverse order of their start, and removes the folder.
 func (s *Stage) Close() error {
 	var errs []error
-	for i := len(s.processes) - 1; i >= 0; i-- {
-		errs = append(errs, s.processes[i].stop())
+	for _, p := range slices.Backward(s.processes) {
+		errs = append(errs, p.stop())
 	}
 	errs = append(errs, os.RemoveAll(s.Dir))
 	return errors.Join(errs...)

@@ -74,7 +74,7 @@ func withSecrets(s *snapshot.Snapshot, issued []*snapshot.Secret) *snapshot.Snap
 
 func secretOf(r *replica.Record) *snapshot.Secret {
 	secret := &snapshot.Secret{
-		Meta: snapshot.Meta{Key: claim.IssuedKey(model.HostName(r.Name))},
+		Key:  claim.IssuedKey(model.HostName(r.Name)),
 		Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": r.Issued.Chain, "tls.key": r.Issued.Key},
 	}
 	// Mark a certificate from a test CA, because clients do not trust it.

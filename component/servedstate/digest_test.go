@@ -10,7 +10,7 @@ import (
 // Secrets. If the snapshot has SecretGrants, however, a host watches Secrets only in some namespaces, and two healthy hosts may watch
 // different ones. The digest must then leave out all Secrets.
 func TestDigestLeavesOutSecretsWithSecretGrants(t *testing.T) {
-	meta := snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "tls"}, UID: "1"}
+	meta := snapshot.Meta{Namespace: "shop", Name: "tls", UID: "1"}
 	secrets := []*snapshot.Secret{{Meta: meta, Type: "kubernetes.io/tls"}}
 	var d digest
 	emptyDigest := d.update(&snapshot.Snapshot{})

@@ -15,7 +15,7 @@ import (
 
 type data = map[string]string
 
-var configMapMeta = snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "nginx"}}
+var configMapMeta = snapshot.Meta{Namespace: "edge", Name: "nginx"}
 
 func baseConfig() config.Config {
 	c := config.Default()
@@ -208,7 +208,7 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 	c := baseConfig()
 	c.StateDir = t.TempDir()
 	c.Compat.IngressNginx.TCPServices = "edge/tcp"
-	tcp := snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "tcp"}}
+	tcp := snapshot.Meta{Namespace: "edge", Name: "tcp"}
 	unreadable := snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Unreadable: "forbidden"},
 		&snapshot.ConfigMap{Meta: tcp, Unreadable: "forbidden"})
 	// If a ConfigMap is unreadable and has no saved values, its settings are unknown. Result.Unknown then holds the reason.
@@ -257,7 +257,7 @@ func TestInvalidLogFormatAndHeaderValuesAreReported(t *testing.T) {
 	for value, wantMessage := range map[string]string{
 		"$uri": "line breaks", "a\nB: c": "control character", "$ssl_client_s_dn": "another host",
 	} {
-		headers := &snapshot.ConfigMap{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "headers"}}, Data: data{"A": value}}
+		headers := &snapshot.ConfigMap{Namespace: "edge", Name: "headers", Data: data{"A": value}}
 		settings := &snapshot.ConfigMap{Meta: configMapMeta, Data: data{proxySetHeaders: "edge/headers"}}
 		result := Apply(baseConfig(), snapshotOf(headers, settings), Kept{}, nil)
 		expectProblem(t, result, wantMessage)

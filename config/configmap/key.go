@@ -84,8 +84,7 @@ func (k Key) validate(value string) error {
 	if err := k.applyTo(&c, map[string]string{k.Name: value}, noneSetByAdmin); err != nil {
 		return err
 	}
-	var fieldErr *config.FieldError
-	if errors.As(c.Check(), &fieldErr) {
+	if fieldErr, ok := errors.AsType[*config.FieldError](c.Check()); ok {
 		return errors.New(fieldErr.Message)
 	}
 	return nil

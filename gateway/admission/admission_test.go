@@ -123,7 +123,7 @@ func (f *fixture) review(name, manifest string) admission.Verdict {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	*o.Metadata() = snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: objectName}, UID: "new"}
+	*o.Metadata() = snapshot.Meta{Namespace: namespace, Name: objectName, UID: "new"}
 	change := admission.Change{Kind: kind, New: o, Old: kind.Find(f.Snapshot, o.Metadata().Key)}
 	if change.Old != nil {
 		*o.Metadata() = *change.Old.Metadata() // an update keeps the object's UID and age
@@ -345,7 +345,7 @@ func TestUnwatchedSecretsAreFetchedAndValidated(t *testing.T) {
 	f := newFixture(t)
 	secret := func(name, users string) {
 		f.unwatched["Secret shop/"+name] = &snapshot.Secret{
-			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Type: "Opaque", Data: snapshot.SecretData{"auth": []byte(users)},
+			Namespace: "shop", Name: name, Type: "Opaque", Data: snapshot.SecretData{"auth": []byte(users)},
 		}
 	}
 	secret("good", "ann:{PLAIN}word")
@@ -358,7 +358,7 @@ func TestUnwatchedSecretsAreFetchedAndValidated(t *testing.T) {
 func TestACertificateInASecretOfTypeOpaque(t *testing.T) {
 	f := newFixture(t)
 	f.unwatched["Secret shop/generic"] = &snapshot.Secret{
-		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "generic"}}, Type: "Opaque",
+		Namespace: "shop", Name: "generic", Type: "Opaque",
 		Data: snapshot.SecretData{"tls.crt": []byte("nonsense")},
 	}
 	f.expect("Ingress shop/new", ingressWithTLS("generic"), "warn InvalidCertificate", "warn InvalidCertificate Secret shop/generic")

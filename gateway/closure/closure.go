@@ -10,7 +10,6 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
-	"headgate/gateway/snapshot"
 )
 
 // Route is an HTTP path, or a TCP, UDP or TLS port, that a change closes.
@@ -100,5 +99,5 @@ func statesOf(build, other *compose.Result) states {
 }
 
 func keyOf(kind, namespace, name string) claim.Key {
-	return claim.Key{Kind: kind, Key: snapshot.Key{Namespace: namespace, Name: name}}
+	return claim.Key{Kind: kind, Namespace: namespace, Name: name}
 }

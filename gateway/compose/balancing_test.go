@@ -20,15 +20,15 @@ import (
 func snapshotWithOneService(serviceAnnotations map[string]string, ingresses map[string]map[string]string) *snapshot.Snapshot {
 	class := "us"
 	s := &snapshot.Snapshot{
-		IngressClasses: []*snapshot.IngressClass{{Meta: snapshot.Meta{Key: snapshot.Key{Name: class}}, Controller: "us"}},
+		IngressClasses: []*snapshot.IngressClass{{Name: class, Controller: "us"}},
 		Services: []*snapshot.Service{{
-			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: "s"}}, Type: snapshot.ServiceClusterIP,
+			Namespace: "n", Name: "s", Type: snapshot.ServiceClusterIP,
 			Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}, Annotations: serviceAnnotations,
 		}},
 	}
 	for name, values := range ingresses {
 		prefix := networkingv1.PathTypePrefix
-		in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: name}}, Annotations: map[string]string{}}
+		in := &snapshot.Ingress{Namespace: "n", Name: name, Annotations: map[string]string{}}
 		in.Spec.IngressClassName = &class
 		in.Spec.Rules = []networkingv1.IngressRule{{Host: "h.example"}}
 		in.Spec.Rules[0].HTTP = &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{{

@@ -25,7 +25,7 @@ func snapshotWithHosts(hosts int) *snapshot.Snapshot {
 		key := snapshot.Key{Namespace: fmt.Sprintf("ns-%03d", i/100), Name: fmt.Sprintf("app-%05d", i)}
 		s.Ingresses = append(s.Ingresses, appIngress(key, i, "/path/%d"))
 		s.Services = append(s.Services, &snapshot.Service{
-			Meta: snapshot.Meta{Key: key}, Type: snapshot.ServiceClusterIP,
+			Key: key, Type: snapshot.ServiceClusterIP,
 			Ports: []snapshot.ServicePort{{Name: "http", Number: 80, Protocol: "TCP"}},
 		})
 		s.EndpointSlices = s.EndpointSlices.With(appSlice(key, i, 5))
@@ -48,7 +48,7 @@ func appIngress(key snapshot.Key, i int, pathFormat string) *snapshot.Ingress {
 	}
 	return &snapshot.Ingress{
 		// The modulus makes the order of creation differ from the order of the names.
-		Meta:        snapshot.Meta{Key: key, UID: "u-" + key.String(), Created: time.Unix(int64(i%977), 0)},
+		Key: key, UID: "u-" + key.String(), Created: time.Unix(int64(i%977), 0),
 		Annotations: map[string]string{"kubernetes.io/ingress.class": "headgate"},
 		Spec:        networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{rule}},
 	}
@@ -56,7 +56,7 @@ func appIngress(key snapshot.Key, i int, pathFormat string) *snapshot.Ingress {
 
 func appSlice(key snapshot.Key, i, endpoints int) *snapshot.EndpointSlice {
 	s := &snapshot.EndpointSlice{
-		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: key.Namespace, Name: key.Name + "-1"}}, Service: key,
+		Namespace: key.Namespace, Name: key.Name + "-1", Service: key,
 		Ports: []snapshot.EndpointPort{{Name: "http", Number: 8080, Protocol: "TCP"}},
 	}
 	for e := range endpoints {

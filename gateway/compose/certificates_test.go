@@ -56,7 +56,7 @@ func tlsSecret(name string, key crypto.Signer, age, timeLeft time.Duration, host
 	}
 	c := testcert.Sign(nil, key, template)
 	return &snapshot.Secret{
-		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: name}},
+		Namespace: "n", Name: name,
 		Type: core.TLSSecretType,
 		Data: snapshot.SecretData{"tls.crt": testcert.CertificatePEM(c), "tls.key": testcert.KeyPEM(c)},
 	}

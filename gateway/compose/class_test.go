@@ -33,7 +33,7 @@ func withClass(in *snapshot.Ingress, class string) *snapshot.Ingress {
 }
 
 func defaultIngressClass(name, controller string) *snapshot.IngressClass {
-	return &snapshot.IngressClass{Meta: snapshot.Meta{Key: snapshot.Key{Name: name}}, Controller: controller, Default: true}
+	return &snapshot.IngressClass{Name: name, Controller: controller, Default: true}
 }
 
 func servedNames(r *compose.Result) string {
@@ -122,7 +122,7 @@ func TestClasslessIngressStaysServed(t *testing.T) {
 	old := withoutClass("old", "1")
 	builder.Restore(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{old.Key}}})
 	allClasses := []*snapshot.IngressClass{
-		defaultIngressClass("edge", "headgate.io/ingress"), {Meta: snapshot.Meta{Key: snapshot.Key{Name: "other"}}, Controller: "other"},
+		defaultIngressClass("edge", "headgate.io/ingress"), {Name: "other", Controller: "other"},
 	}
 	expectServed := func(step, want string, classes []*snapshot.IngressClass, ingresses ...*snapshot.Ingress) {
 		t.Helper()

@@ -99,7 +99,7 @@ func TestForbiddenConfigMap(t *testing.T) {
 		key := snapshot.Key{Namespace: s.Ingresses[0].Namespace, Name: "x"}
 		s.Ingresses[0] = withAnnotations(s.Ingresses[0], c.annotations...)
 		// Unreadable holds the message for the user, which the reported problem must repeat.
-		s.ConfigMaps = []*snapshot.ConfigMap{{Meta: snapshot.Meta{Key: key}, Forbidden: true, Unreadable: "apply the roles"}}
+		s.ConfigMaps = []*snapshot.ConfigMap{{Key: key, Forbidden: true, Unreadable: "apply the roles"}}
 		r := compose.New(composetest.Defaults()).Build(s, composetest.Now())
 		served := r.Model.Hosts[0].Routes[0].Unavailable == ""
 		if served != c.served {

@@ -21,9 +21,9 @@ func snapshotWithHealthCheck() *snapshot.Snapshot {
 		Service: &networkingv1.IngressServiceBackend{Name: "s", Port: networkingv1.ServiceBackendPort{Number: 80}},
 	}
 	return &snapshot.Snapshot{
-		IngressClasses: []*snapshot.IngressClass{{Meta: snapshot.Meta{Key: snapshot.Key{Name: "c"}}, Controller: "us"}},
+		IngressClasses: []*snapshot.IngressClass{{Name: "c", Controller: "us"}},
 		Ingresses: []*snapshot.Ingress{{
-			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: "i"}},
+			Namespace: "n", Name: "i",
 			Spec: networkingv1.IngressSpec{IngressClassName: &class, Rules: []networkingv1.IngressRule{{
 				Host: "a.example", IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{
 					Paths: []networkingv1.HTTPIngressPath{{Path: "/", PathType: &kind, Backend: backend}},
@@ -31,12 +31,12 @@ func snapshotWithHealthCheck() *snapshot.Snapshot {
 			}}},
 		}},
 		Services: []*snapshot.Service{{
-			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: "s"}}, Type: snapshot.ServiceClusterIP,
+			Namespace: "n", Name: "s", Type: snapshot.ServiceClusterIP,
 			Ports:       []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}},
 			Annotations: map[string]string{"headgate.io/health-check": "tcp"},
 		}},
 		EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
-			Meta:    snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: "s-1"}},
+			Namespace: "n", Name: "s-1",
 			Service: snapshot.Key{Namespace: "n", Name: "s"},
 			Ports:   []snapshot.EndpointPort{{Number: 8080, Protocol: "TCP"}},
 			Endpoints: []snapshot.Endpoint{

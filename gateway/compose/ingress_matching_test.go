@@ -94,7 +94,7 @@ func buildIngresses(b *Builder, list ...*snapshot.Ingress) *Result {
 	s := &snapshot.Snapshot{Ingresses: slices.SortedFunc(slices.Values(list), func(x, y *snapshot.Ingress) int { return x.Compare(y.Key) })}
 	for _, namespace := range []string{"a", "b", "c"} {
 		s.Services = append(s.Services, &snapshot.Service{
-			Meta:  snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: "s"}},
+			Namespace: namespace, Name: "s",
 			Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}},
 		})
 	}
@@ -241,7 +241,7 @@ func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 		newIngress("a/site", 9, prefixPath, "/(.*)", "use-regex", "true"),
 	},
 		Services: []*snapshot.Service{
-			{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "a", Name: "s"}}, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}},
+			{Namespace: "a", Name: "s", Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}},
 		}}, testNow)
 	if got := servedBy(r, "/admin/x") + " " + servedBy(r, "/x"); got != "503 a/site" {
 		t.Errorf("GET /admin/x and /x: %s, want 503 a/site", got)

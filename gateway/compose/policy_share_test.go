@@ -15,7 +15,7 @@ import (
 func TestPolicyMemoryIsLimitedPerNamespace(t *testing.T) {
 	policy := func(namespace, name string, ageHours, lastOctet int) *snapshot.EdgePolicy {
 		return &snapshot.EdgePolicy{
-			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Created: testNow.Add(-time.Duration(ageHours) * time.Hour)},
+			Namespace: namespace, Name: name, Created: testNow.Add(-time.Duration(ageHours) * time.Hour),
 			Spec: fmt.Appendf(nil, `{"clients": {"allow": ["192.0.2.%d"]}}`, lastOctet),
 		}
 	}

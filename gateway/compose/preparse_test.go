@@ -24,7 +24,7 @@ func clusterWithTLS(tb testing.TB, hosts int) *snapshot.Snapshot {
 	for i := 0; i < len(s.Ingresses); i += 2 {
 		in := s.Ingresses[i]
 		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{in.Spec.Rules[0].Host}, SecretName: in.Name}}
-		s.Secrets = append(s.Secrets, &snapshot.Secret{Meta: snapshot.Meta{Key: in.Key}, Type: "kubernetes.io/tls", Data: data})
+		s.Secrets = append(s.Secrets, &snapshot.Secret{Key: in.Key, Type: "kubernetes.io/tls", Data: data})
 	}
 	return s
 }

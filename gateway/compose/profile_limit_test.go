@@ -19,7 +19,7 @@ func annotatedIngress(namespace, name string, year int, annotations ...string) *
 	class := "us"
 	prefix := networkingv1.PathTypePrefix
 	in := &snapshot.Ingress{
-		Meta:        snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Created: time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)},
+		Namespace: namespace, Name: name, Created: time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC),
 		Annotations: map[string]string{},
 	}
 	for i := 0; i < len(annotations); i += 2 {
@@ -36,10 +36,10 @@ func annotatedIngress(namespace, name string, year int, annotations ...string) *
 }
 
 func snapshotWithIngresses(ingresses ...*snapshot.Ingress) *snapshot.Snapshot {
-	s := &snapshot.Snapshot{IngressClasses: []*snapshot.IngressClass{{Meta: snapshot.Meta{Key: snapshot.Key{Name: "us"}}, Controller: "us"}}}
+	s := &snapshot.Snapshot{IngressClasses: []*snapshot.IngressClass{{Name: "us", Controller: "us"}}}
 	for _, namespace := range []string{"m", "n"} {
 		s.Services = append(s.Services, &snapshot.Service{
-			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: "s"}}, Type: snapshot.ServiceClusterIP,
+			Namespace: namespace, Name: "s", Type: snapshot.ServiceClusterIP,
 			Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}},
 		})
 	}

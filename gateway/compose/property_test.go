@@ -92,7 +92,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 		key := snapshot.Key{Name: pick(t, "name", "one", "two")}
 		replaceOrDelete(w.classes, key, remove, func() *snapshot.IngressClass {
 			return &snapshot.IngressClass{
-				Meta: snapshot.Meta{Key: key}, Controller: pick(t, "controller", "us", "them"),
+				Key: key, Controller: pick(t, "controller", "us", "them"),
 				Default: rapid.Bool().Draw(t, "default"),
 			}
 		})
@@ -226,7 +226,7 @@ func randomBackend(t *rapid.T) networkingv1.IngressBackend {
 
 func randomService(t *rapid.T, key snapshot.Key) *snapshot.Service {
 	s := &snapshot.Service{
-		Meta: snapshot.Meta{Key: key}, Type: pick(t, "type", snapshot.ServiceClusterIP, snapshot.ServiceClusterIP, snapshot.ServiceExternalName),
+		Key: key, Type: pick(t, "type", snapshot.ServiceClusterIP, snapshot.ServiceClusterIP, snapshot.ServiceExternalName),
 		Ports: []snapshot.ServicePort{{Name: pick(t, "portName", "", "web"), Number: 80, Protocol: "TCP"}},
 	}
 	someAnnotations := rapid.SampledFrom([]struct{ name, value string }{
@@ -251,7 +251,7 @@ func randomService(t *rapid.T, key snapshot.Key) *snapshot.Service {
 
 func randomEndpointSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
 	s := &snapshot.EndpointSlice{
-		Meta:    snapshot.Meta{Key: key},
+		Key:     key,
 		Service: snapshot.Key{Namespace: key.Namespace, Name: pick(t, "service", someServices...)},
 		Ports:   []snapshot.EndpointPort{{Name: pick(t, "portName", "", "web"), Number: 8080, Protocol: "TCP"}},
 	}
@@ -289,7 +289,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 	}
 	check := func(t *rapid.T) {
 		w := newWorld()
-		w.classes[snapshot.Key{Name: "one"}] = &snapshot.IngressClass{Meta: snapshot.Meta{Key: snapshot.Key{Name: "one"}}, Controller: "us"}
+		w.classes[snapshot.Key{Name: "one"}] = &snapshot.IngressClass{Name: "one", Controller: "us"}
 		for range 30 {
 			w.edit(t, certificates)
 		}

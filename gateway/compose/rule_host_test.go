@@ -49,7 +49,7 @@ func newRouteFixture(tb testing.TB) *routeFixture {
 }
 
 func routeMeta(namespace, name string) snapshot.Meta {
-	return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}}
+	return snapshot.Meta{Namespace: namespace, Name: name}
 }
 
 func (f *routeFixture) decode(fields string, into any) {

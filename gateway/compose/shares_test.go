@@ -334,7 +334,7 @@ func TestEndpointLimitIsSharedFairly(t *testing.T) {
 		s := snapshotWithIngresses(all...)
 		slice := func(namespace string, count int) *snapshot.EndpointSlice {
 			out := &snapshot.EndpointSlice{
-				Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: "e"}}, Service: snapshot.Key{Namespace: namespace, Name: "s"},
+				Namespace: namespace, Name: "e", Service: snapshot.Key{Namespace: namespace, Name: "s"},
 				Ports: []snapshot.EndpointPort{{Number: 8080, Protocol: "TCP"}},
 			}
 			for i := range count {

@@ -13,7 +13,7 @@ import (
 )
 
 func readPolicy(spec string) *Policy {
-	return Read(&snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "p"}}, Spec: []byte(spec)}, all.Kinds())
+	return Read(&snapshot.EdgePolicy{Namespace: "shop", Name: "p", Spec: []byte(spec)}, all.Kinds())
 }
 
 func TestInvalidTopLevelFieldsAreRejected(t *testing.T) {
@@ -76,7 +76,7 @@ func TestParsePoliciesAnnotation(t *testing.T) {
 		strings.Repeat("a,", 16) + "a": "?", // more than the limit of 16 policies
 	} {
 		var got []string
-		ingress := claim.Key{Kind: "Ingress", Key: snapshot.Key{Namespace: "shop"}}
+		ingress := claim.Key{Kind: "Ingress", Namespace: "shop"}
 		for _, ref := range RefsFromAnnotations(ingress, map[string]string{snapshot.PoliciesAnnotation: list}) {
 			if ref.Invalid != "" {
 				got = append(got, "?")

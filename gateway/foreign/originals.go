@@ -287,7 +287,7 @@ func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []a
 	for _, routeRule := range outline.Rules {
 		checks := routeChecks // a copy, which this rule's own filters extend
 		for _, ref := range routeRule.Extensions {
-			o.addFilters(&checks, []claim.Key{{Kind: ref.Kind, Key: snapshot.Key{Namespace: key.Namespace, Name: ref.Name}}})
+			o.addFilters(&checks, []claim.Key{{Kind: ref.Kind, Namespace: key.Namespace, Name: ref.Name}})
 		}
 		for _, server := range routeRule.AuthServers {
 			checks.addCheck(server)

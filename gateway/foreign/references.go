@@ -72,7 +72,7 @@ func parseQualifiedName(defaultNamespace, name, separator string) snapshot.Key {
 // A plugin also counts as existing if it is "mapped": headgate.yaml lists it as replaced by an EdgePolicy. Users may delete such a plugin
 // after the migration, and the reference must keep its meaning.
 func (m Mapper) resolveKongPlugin(namespaced claim.Key) claim.Key {
-	clusterPlugin := claim.Key{Kind: snapshot.KindKongClusterPlugin, Key: snapshot.Key{Name: namespaced.Name}}
+	clusterPlugin := claim.Key{Kind: snapshot.KindKongClusterPlugin, Name: namespaced.Name}
 	if !m.existsOrIsMapped(namespaced) && m.existsOrIsMapped(clusterPlugin) {
 		return clusterPlugin
 	}
@@ -87,7 +87,7 @@ func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []cla
 		if !strings.Contains(reference, "@") {
 			reference += "@kubernetes" // In an Ingress, a name without a provider belongs to Traefik's Ingress provider.
 		}
-		return []claim.Key{{Kind: kind, Key: snapshot.Key{Name: reference}}}
+		return []claim.Key{{Kind: kind, Name: reference}}
 	}
 	name = normalizeForTraefik(name)
 	existing := m.Objects.byTraefikName[kindAndTraefikName{kind, name}]

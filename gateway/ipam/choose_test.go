@@ -22,7 +22,7 @@ func TestAPoolDoesNotHandOutAVIP(t *testing.T) {
 		}
 		service := &claim.Claim{
 			Kind:      "Service",
-			Meta:      &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "db"}},
+			Meta:      &snapshot.Meta{Namespace: "shop", Name: "db"},
 			Addresses: &claim.Addresses{Families: []snapshot.Family{snapshot.FamilyOf(poolRange.First)}},
 		}
 		leases, _ := Allocate(Input{
@@ -50,7 +50,7 @@ func TestAssignedAddressesAreStable(t *testing.T) {
 		}
 		service := &claim.Claim{
 			Kind:      "Service",
-			Meta:      &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "db"}},
+			Meta:      &snapshot.Meta{Namespace: "shop", Name: "db"},
 			Addresses: &claim.Addresses{Families: []snapshot.Family{snapshot.FamilyOf(poolRange.First)}},
 		}
 		leases, _ := Allocate(Input{

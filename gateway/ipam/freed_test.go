@@ -32,7 +32,7 @@ func (c *fakeCluster) applyAndExpect(want string) {
 		for field := range strings.FieldsSeq(want) {
 			name, _, _ := strings.Cut(field, "=")
 			service := &claim.Claim{
-				Kind: "Service", Meta: &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}},
+				Kind: "Service", Meta: &snapshot.Meta{Namespace: "shop", Name: name},
 				Addresses: &claim.Addresses{Families: []snapshot.Family{snapshot.IPv4}},
 			}
 			_, service.Addresses.Pool, _ = strings.Cut(field, "@")
@@ -110,7 +110,7 @@ func TestAFreedAddressIsReusedLast(t *testing.T) {
 func TestTheHistoryIsBounded(t *testing.T) {
 	var records History
 	for i := range uint32(2 * maxFreed) {
-		owner := claim.Key{Kind: "Service", Key: snapshot.Key{Namespace: "preview", Name: fmt.Sprint("web-", i)}}
+		owner := claim.Key{Kind: "Service", Namespace: "preview", Name: fmt.Sprint("web-", i)}
 		records = append(records, Freed{Owner: owner, Address: netip.MustParseAddr("192.0.2.20"), Serial: i + 1})
 	}
 	history := History(nil).Merge(records)

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -317,9 +318,7 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			}
 			state := luastate.NewState(objects...)
 			pointersBefore := map[string]string{}
-			for k, v := range pointers {
-				pointersBefore[k] = v
-			}
+			maps.Copy(pointersBefore, pointers)
 			delta := Changes(pointers, bodies, state)
 			incremental := Applied{Pointers: pointers, Bodies: bodies, Known: true, State: previousState}.changes(state)
 			if diff := cmp.Diff(delta, incremental); diff != "" {

@@ -83,7 +83,7 @@ func hostOnSubnet(subnet int) reach.Host {
 
 func numberedNode(i int) *snapshot.Node {
 	return &snapshot.Node{
-		Meta: snapshot.Meta{Key: snapshot.Key{Name: fmt.Sprint("n", i)}}, Ready: true,
+		Name: fmt.Sprint("n", i), Ready: true,
 		InternalIPs: []netip.Addr{ip("10.50.0.1%d", i), ip("fd00:50::1%d", i)}, PodCIDRs: []netip.Prefix{cidr("10.244.%d.0/24", i)},
 	}
 }

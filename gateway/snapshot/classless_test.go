@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // The edge hosts record which Ingresses without a class they serve, in an annotation of their Lease.
@@ -27,7 +26,7 @@ func TestFromLease(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: c.annotations}}
+			lease := &coordinationv1.Lease{Annotations: c.annotations}
 			got := FromLease(lease)
 			if !got.Equal(&c.want) {
 				t.Errorf("got %+v, want %+v", got, c.want)
@@ -67,7 +66,7 @@ func TestClasslessTextRoundTrip(t *testing.T) {
 		if truncated != wantTruncated {
 			t.Errorf("%d keys: %d were omitted, want omissions only from the full list", n, omitted)
 		}
-		lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{ClasslessAnnotation: text}}}
+		lease := &coordinationv1.Lease{Annotations: map[string]string{ClasslessAnnotation: text}}
 		got := FromLease(lease)
 		if !slices.Equal(got.Served, keys[:n-omitted]) {
 			t.Errorf("%d keys: %d were read back, want the first %d", n, len(got.Served), n-omitted)

@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/snapshot"
@@ -86,7 +85,7 @@ func TestFromIngressClass(t *testing.T) {
 metadata: {name: c, annotations: {ingressclass.kubernetes.io/is-default-class: "true"}}
 spec: {controller: headgate.io/ingress}
 `))
-	want := &snapshot.IngressClass{Meta: snapshot.Meta{Key: snapshot.Key{Name: "c"}}, Controller: "headgate.io/ingress", Default: true}
+	want := &snapshot.IngressClass{Name: "c", Controller: "headgate.io/ingress", Default: true}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("IngressClass (-want +got):\n%s", diff)
 	}
@@ -158,7 +157,7 @@ endpoints:
 - {}
 `))
 	want := &snapshot.EndpointSlice{
-		Meta:    snapshot.Meta{Key: snapshot.Key{Namespace: "ns", Name: "s-1"}},
+		Namespace: "ns", Name: "s-1",
 		Service: snapshot.Key{Namespace: "ns", Name: "s"},
 		Ports:   []snapshot.EndpointPort{{Name: "web", Number: 8080, Protocol: "TCP"}, {Protocol: "TCP"}},
 		// A missing ready or serving condition counts as true.
@@ -182,7 +181,7 @@ endpoints:
 
 func TestFromSecret(t *testing.T) {
 	src := &corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Name: "s"}, Type: corev1.SecretTypeTLS,
+		Name: "s", Type: corev1.SecretTypeTLS,
 		Data: map[string][]byte{"tls.crt": []byte("old"), "tls.key": []byte("hunter2")}, StringData: map[string]string{"tls.crt": "new"},
 	}
 	got := snapshot.FromSecret(src)

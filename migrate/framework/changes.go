@@ -123,7 +123,7 @@ func (c *Conversion) RequestSecret(from Field, namespace, name string, entries m
 	}
 	name, isNew := c.reserveName(objectID{kind: "Secret", namespace: namespace, name: name + copySuffix}, entries)
 	if isNew {
-		c.Secrets = append(c.Secrets, Secret{Key: snapshot.Key{Namespace: namespace, Name: name}, From: from.object, Keys: entries})
+		c.Secrets = append(c.Secrets, Secret{Namespace: namespace, Name: name, From: from.object, Keys: entries})
 	}
 	return name
 }

@@ -9,7 +9,6 @@ import (
 	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/foreign"
-	"headgate/gateway/snapshot"
 	"headgate/migrate/report"
 )
 
@@ -170,7 +169,7 @@ func (c *Conversion) policiesOnlyReplaceFilters(r *Route, rule *Rule) bool {
 // filterFindings returns the findings that the daemon will record for the ExtensionRef filters of a rule.
 func filterFindings(r *Route, rule *Rule) (findings []foreign.Finding) {
 	for _, e := range rule.Extensions {
-		object := claim.Key{Kind: e.Kind, Key: snapshot.Key{Namespace: r.Source.Namespace, Name: e.Name}}
+		object := claim.Key{Kind: e.Kind, Namespace: r.Source.Namespace, Name: e.Name}
 		findings = append(findings, foreign.Finding{Target: keyOf(r.Source), ForeignObject: object})
 	}
 	return findings

@@ -7,7 +7,6 @@ import (
 	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/foreign"
-	"headgate/gateway/snapshot"
 	"headgate/migrate/report"
 )
 
@@ -39,7 +38,7 @@ func (c *Conversion) RecordEquivalent(filter *Object, policies []*Policy) {
 }
 
 func keyOf(o *Object) claim.Key {
-	return claim.Key{Kind: o.Kind, Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}
+	return claim.Key{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}
 }
 
 // The daemon uses foreign.Mapper too, so both come to the same result.

@@ -13,7 +13,7 @@ import (
 // each route to hook. The converter for that product uses hook to apply its own annotations. To find out where a rule comes from, hook can
 // read rule.From[0], which is the field of the Ingress's path, or spec.defaultBackend.
 func Convert(c *framework.Conversion, object *framework.Object, hook func(*framework.Route)) {
-	parsedIngress := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: object.Namespace, Name: object.Name}}}
+	parsedIngress := &snapshot.Ingress{Namespace: object.Namespace, Name: object.Name}
 	object.Key("spec").Decode(&parsedIngress.Spec)
 	// Parse the spec with the daemon's own reader, whose result is called a claim. Any error makes the routes fail closed.
 	t := &translation{}

@@ -21,7 +21,7 @@ import (
 // annotationPairs alternates annotation names and values. A name without a slash gets the prefix of ingress-nginx.
 func newIngress(t *testing.T, name, host, path string, annotationPairs ...string) *snapshot.Ingress {
 	t.Helper()
-	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Annotations: map[string]string{}}
+	in := &snapshot.Ingress{Namespace: "shop", Name: name, Annotations: map[string]string{}}
 	for i := 0; i < len(annotationPairs); i += 2 {
 		annotation, value := annotationPairs[i], annotationPairs[i+1]
 		if !strings.Contains(annotation, "/") {

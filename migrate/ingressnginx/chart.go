@@ -313,7 +313,7 @@ func (c *chart) service(name, path string) framework.Map {
 	}
 	serviceType := c.valueOr(path+".type", c.valueOr("controller.service.type", "LoadBalancer"))
 	spec := framework.Map{"type": serviceType, "selector": c.labels(), "ports": ports}
-	for _, key := range strings.Fields("externalIPs externalTrafficPolicy loadBalancerClass loadBalancerIP loadBalancerSourceRanges") {
+	for key := range strings.FieldsSeq("externalIPs externalTrafficPolicy loadBalancerClass loadBalancerIP loadBalancerSourceRanges") {
 		if value := c.Values.Get(path).Key(key).Peek(); value != nil && value != "" {
 			spec[key] = value
 		}

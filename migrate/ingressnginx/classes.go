@@ -373,6 +373,6 @@ func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
 
 	// Add the policy to the known objects, so that the Ingresses are evaluated as if the user had already created it.
 	kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy)
-	policy := &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: key}, Spec: json.RawMessage(report.CompactJSON(spec))}
+	policy := &snapshot.EdgePolicy{Key: key, Spec: json.RawMessage(report.CompactJSON(spec))}
 	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{key: policy})
 }

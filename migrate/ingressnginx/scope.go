@@ -70,7 +70,7 @@ func (m *migration) addIngressClassIfMissing() {
 	}
 	kind, _ := snapshot.KindNamed(ref.Kind)
 	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{
-		ref.Key: &snapshot.IngressClass{Meta: snapshot.Meta{Key: ref.Key}, Controller: m.controller.flag("controller-class")},
+		ref.Key: &snapshot.IngressClass{Key: ref.Key, Controller: m.controller.flag("controller-class")},
 	})
 	m.addFinding(Alike, ref.String(),
 		"this IngressClass is not in the input; the report assumes that it exists and belongs to this controller")

@@ -144,8 +144,7 @@ func TestSyntaxErrors(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Import(Source{"k.conf", []byte(c.text)}, Options{})
-			var syntax *SyntaxError
-			if !errors.As(err, &syntax) {
+			if _, ok := errors.AsType[*SyntaxError](err); !ok {
 				t.Fatalf("got %v, want a SyntaxError", err)
 			}
 			// want may include the position, such as "k.conf:1", or begin after it.

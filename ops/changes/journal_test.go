@@ -40,7 +40,7 @@ func (f *journalFixture) pass(ingresses ...*snapshot.Ingress) string {
 
 func ingressBy(manager, name, annotation string) *snapshot.Ingress {
 	return &snapshot.Ingress{
-		Meta:        snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}, LastWrite: snapshot.Write{Manager: manager}},
+		Namespace: "shop", Name: name, LastWrite: snapshot.Write{Manager: manager},
 		Annotations: map[string]string{"a": annotation},
 	}
 }

@@ -3,6 +3,7 @@ package clustersetup
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -34,9 +35,7 @@ func (c *Cluster) updateRBACFields(ctx context.Context, stored *unstructured.Uns
 	if err != nil {
 		return objectError("encode", stored, err)
 	}
-	for name, value := range encoded {
-		stored.Object[name] = value
-	}
+	maps.Copy(stored.Object, encoded)
 	return c.update(ctx, stored)
 }
 

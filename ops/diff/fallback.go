@@ -24,7 +24,7 @@ func (c *comparison) addValidRoutes(lastGood *snapshot.Kept, now time.Time) {
 	invalid := map[claim.Key]bool{}
 	for _, p := range c.current.Problems {
 		if strings.HasPrefix(p.Field, "spec.rules[") && gatewayapi.InvalidatesRule(p.Reason) {
-			invalid[claim.Key{Kind: p.Kind, Key: snapshot.Key{Namespace: p.Namespace, Name: p.Name}}] = true
+			invalid[claim.Key{Kind: p.Kind, Namespace: p.Namespace, Name: p.Name}] = true
 		}
 	}
 	lastGood.HTTPRoutes = append(validRoutes(served.HTTPRoutes, gatewayapi.KindHTTPRoute, invalid), lastGood.HTTPRoutes...)

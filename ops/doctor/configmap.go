@@ -67,7 +67,7 @@ func (r *checker) readConfigMaps(ctx context.Context, client kubernetes.Interfac
 				FieldSelector: fields.OneTermEqualSelector("metadata.name", key.Name).String(),
 			})
 			if err != nil {
-				s.ConfigMaps = append(s.ConfigMaps, &snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: err.Error()})
+				s.ConfigMaps = append(s.ConfigMaps, &snapshot.ConfigMap{Key: key, Unreadable: err.Error()})
 			} else if len(list.Items) > 0 {
 				s.ConfigMaps = append(s.ConfigMaps, snapshot.FromConfigMap(&list.Items[0]))
 			}

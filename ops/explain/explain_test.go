@@ -69,7 +69,7 @@ func testDaemonState() DaemonState {
 	rule := func(host string) networkingv1.IngressRule { return networkingv1.IngressRule{Host: host} }
 	class := "nginx"
 	meta := func(namespace, name, origin string) snapshot.Meta {
-		return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Origin: origin}
+		return snapshot.Meta{Namespace: namespace, Name: name, Origin: origin}
 	}
 	// A problem's message is "mend NAME", so that the golden files show which problems were selected.
 	errorFor := func(kind, name string, reason problem.Reason) problem.Problem {

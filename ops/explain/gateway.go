@@ -159,7 +159,7 @@ func (e *explainer) addGatewayProblems() {
 	port := cmp.Or(e.input.port, defaultPort(e.input.scheme))
 	name := model.HostName(e.input.hostName())
 	e.addMatchingProblems(func(p problem.Problem) bool {
-		key := claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
+		key := claim.Key{Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}
 		if !gatewayapi.MayPreventServing(e.Snapshot, key, p.Field, name, port) {
 			return false
 		}

@@ -75,7 +75,7 @@ func addAssumedObjects(s *snapshot.Snapshot, c config.Config, gatewayClass strin
 	return a
 }
 
-func clusterWide(name string) snapshot.Meta { return snapshot.Meta{Key: snapshot.Key{Name: name}} }
+func clusterWide(name string) snapshot.Meta { return snapshot.Meta{Name: name} }
 
 func (a *assumptions) addIfMissing(kindName string, o snapshot.Object) {
 	kind, _ := snapshot.KindNamed(kindName)
@@ -152,7 +152,7 @@ func (a *assumptions) addGateway(parent snapshot.Key, protocol gatewayv1.Protoco
 	}
 	key := snapshot.Key{Namespace: parent.Namespace, Name: fmt.Sprint("assumed-", a.lastPort)}
 	a.addIfMissing(gatewayapi.KindGateway, &snapshot.Gateway{
-		Meta: snapshot.Meta{Key: key},
+		Key: key,
 		Spec: gatewayv1.GatewaySpec{
 			GatewayClassName: assumedGatewayClass, Listeners: []gatewayv1.Listener{listener},
 			AllowedListeners: &gatewayv1.AllowedListeners{Namespaces: &gatewayv1.ListenerNamespaces{From: new(gatewayv1.NamespacesFromAll)}},

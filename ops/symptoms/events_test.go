@@ -37,7 +37,7 @@ func shopFailures(reason failure.Reason, service string, failedRequests, totalRe
 // 404, cause no Event. An application's 400s cause one only if they make up at least 90% of the requests. That Event suggests checking the
 // backend protocol.
 func TestWhichFailuresBecomeEvents(t *testing.T) {
-	web := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}, UID: "1"}}
+	web := &snapshot.Ingress{Namespace: "shop", Name: "web", UID: "1"}
 	objects := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}
 	built := &compose.Result{Model: &model.Model{}}
 	for name, c := range map[string]struct {
@@ -85,7 +85,7 @@ func TestAbortedResponsesMarkARouteAsFailing(t *testing.T) {
 }
 
 func metaInShopNamespace(name string) snapshot.Meta {
-	return snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}, UID: "1"}
+	return snapshot.Meta{Namespace: "shop", Name: name, UID: "1"}
 }
 
 func TestTheEventSaysWhyAServiceHasNoEndpoints(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 )
 
 func metaIn(namespace string) snapshot.Meta {
-	return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: "web"}, UID: "1"}
+	return snapshot.Meta{Namespace: namespace, Name: "web", UID: "1"}
 }
 
 // oneOfTwoEjected is a proxy in which this endpoint of shop/web is ejected.

@@ -74,7 +74,7 @@ func TestALongRolloutIsNotTakenForPacketLoss(t *testing.T) {
 		var all []*snapshot.EndpointSlice
 		for i := range serviceCount {
 			key := snapshot.Key{Namespace: "retried", Name: fmt.Sprint(i)}
-			slice := &snapshot.EndpointSlice{Meta: snapshot.Meta{Key: key}, Service: key}
+			slice := &snapshot.EndpointSlice{Key: key, Service: key}
 			for pod := first; pod <= last; pod++ {
 				address := netip.AddrFrom4([4]byte{10, 0, byte(i), byte(pod)})
 				slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{address}, Ready: true})

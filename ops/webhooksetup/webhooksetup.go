@@ -286,7 +286,7 @@ func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (problemText st
 	}
 	c.warnings = nil // warningHandler fills this list during the following request.
 	_, err := c.client.NetworkingV1().Ingresses(namespace).Create(ctx, &networkingv1.Ingress{
-		ObjectMeta: metav1.ObjectMeta{Name: webhook.ProbeName},
+		Name: webhook.ProbeName,
 		Spec: networkingv1.IngressSpec{
 			IngressClassName: new(webhook.ProbeName), Rules: []networkingv1.IngressRule{{Host: "probe.invalid"}},
 		},

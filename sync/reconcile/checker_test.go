@@ -85,7 +85,7 @@ func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
 	for _, key := range []snapshot.Key{
 		{Namespace: "shop", Name: "web"}, {Namespace: "slow", Name: "unchecked"}, {Namespace: "slow", Name: "web"},
 	} {
-		s.Services = append(s.Services, &snapshot.Service{Meta: snapshot.Meta{Key: key, UID: key.String()}})
+		s.Services = append(s.Services, &snapshot.Service{Key: key, UID: key.String()})
 	}
 	r := &compose.Result{HealthChecks: sorted.Of(
 		&compose.Check{Upstream: "shop/web/80"},

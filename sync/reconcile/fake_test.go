@@ -509,7 +509,7 @@ func (s *fakeSource) setIngresses(names ...string) {
 	for _, n := range names {
 		name, suffix, _ := strings.Cut(n, "*")
 		version, _ := strconv.ParseInt(suffix, 10, 64)
-		snap.Ingresses = append(snap.Ingresses, &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Name: name}, Generation: version}})
+		snap.Ingresses = append(snap.Ingresses, &snapshot.Ingress{Name: name, Generation: version})
 	}
 	s.mu.Lock()
 	s.snap = snap

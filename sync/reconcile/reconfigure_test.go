@@ -71,8 +71,7 @@ func TestReconfigureRefused(t *testing.T) {
 			n.failsToLoad = "worker_connections 2048"
 		})
 		err = env.loop.Reconfigure(t.Context(), env.withWorkerConnections(2048))
-		var reloadErr *nginxproc.ReloadError
-		if !errors.As(err, &reloadErr) {
+		if _, ok := errors.AsType[*nginxproc.ReloadError](err); !ok {
 			t.Errorf("got %v, want a ReloadError", err)
 		}
 

@@ -37,8 +37,7 @@ func (b *reloadBackoff) noteFailure(generation string, err error, now time.Time)
 	}
 	b.err = err
 	b.wait = retry.Backoff{Initial: initialReloadWait, Max: maxReloadWait}.Next(b.wait)
-	var taken *portConflictError
-	if errors.As(err, &taken) {
+	if _, ok := errors.AsType[*portConflictError](err); ok {
 		b.wait = min(b.wait, portConflictWait)
 	}
 	b.until = now.Add(b.wait)
@@ -149,8 +148,7 @@ func (l *Loop) loadConfig(ctx context.Context, config nginxconf.Config, m *model
 		return ctx.Err()
 	}
 	err = explainPortConflict(err, m.Listeners)
-	var confErr *nginxproc.ConfError
-	if errors.As(err, &confErr) {
+	if _, ok := errors.AsType[*nginxproc.ConfError](err); ok {
 		return err
 	}
 	l.noteReload(Reload{Time: started, Reasons: reloadPlan.Reload, Took: time.Since(started), Err: err})

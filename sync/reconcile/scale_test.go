@@ -157,7 +157,7 @@ func withFeatures(site *snapshot.Snapshot) *snapshot.Snapshot {
 			in.Annotations[prefix+"auth-type"] = "basic"
 			in.Annotations[prefix+"auth-secret"] = key.Name
 			users := snapshot.SecretData{"auth": []byte(key.Name + ":{PLAIN}example")}
-			site.Secrets = append(site.Secrets, &snapshot.Secret{Meta: snapshot.Meta{Key: key}, Type: "Opaque", Data: users})
+			site.Secrets = append(site.Secrets, &snapshot.Secret{Key: key, Type: "Opaque", Data: users})
 		}
 	}
 	return site
@@ -253,7 +253,7 @@ func bigSite(b testing.TB, ingresses int) *snapshot.Snapshot {
 		if i%scaleIngressesPerService == 0 {
 			name := numberedKey("s", i/scaleIngressesPerService)
 			s.Services = append(s.Services, &snapshot.Service{
-				Meta: snapshot.Meta{Key: name}, Type: snapshot.ServiceClusterIP,
+				Key: name, Type: snapshot.ServiceClusterIP,
 				Ports: []snapshot.ServicePort{{Name: "http", Number: 80, Protocol: "TCP"}},
 			})
 			s.EndpointSlices = s.EndpointSlices.With(numberedEndpointSlice(name, i))
@@ -285,7 +285,7 @@ func numberedIngress(i int, lastPath string) *snapshot.Ingress {
 	}
 	created := time.Unix(int64(i%977), 0) // The arbitrary modulus makes the order by age differ from the order by name.
 	in := &snapshot.Ingress{
-		Meta: snapshot.Meta{Key: key, UID: "u-" + key.Name, Created: created},
+		Key: key, UID: "u-" + key.Name, Created: created,
 		Annotations: map[string]string{
 			"kubernetes.io/ingress.class": "headgate", "nginx.ingress.kubernetes.io/ssl-redirect": "false",
 		},
@@ -301,7 +301,7 @@ func numberedIngress(i int, lastPath string) *snapshot.Ingress {
 
 func numberedEndpointSlice(service snapshot.Key, i int) *snapshot.EndpointSlice {
 	s := &snapshot.EndpointSlice{
-		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: service.Namespace, Name: service.Name + "-1"}}, Service: service,
+		Namespace: service.Namespace, Name: service.Name + "-1", Service: service,
 		Ports: []snapshot.EndpointPort{{Name: "http", Number: 8080, Protocol: "TCP"}},
 	}
 	for e := range scaleEndpointsPerService {
@@ -319,7 +319,7 @@ func numberedTLSSecret(b testing.TB, i int, key *ecdsa.PrivateKey) *snapshot.Sec
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
 	}
 	c := testcert.Sign(nil, key, template)
-	return &snapshot.Secret{Meta: snapshot.Meta{Key: name}, Type: "kubernetes.io/tls", Data: snapshot.SecretData{
+	return &snapshot.Secret{Key: name, Type: "kubernetes.io/tls", Data: snapshot.SecretData{
 		"tls.crt": testcert.CertificatePEM(c), "tls.key": testcert.KeyPEM(c),
 	}}
 }

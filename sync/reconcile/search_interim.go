@@ -51,8 +51,7 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, reloadPla
 		return err
 	}
 	err = l.loadConfig(ctx, config, m, reloadPlan)
-	var confErr *nginxproc.ConfError
-	if errors.As(err, &confErr) {
+	if _, ok := errors.AsType[*nginxproc.ConfError](err); ok {
 		l.recordRejectedConfig(l.search.running.conf.Generation, l.search.running.plan.Reload, err)
 		l.search.cancel() // even the valid profiles fail, so the error has another cause
 	}

@@ -31,8 +31,7 @@ func (s *Set) Link(name string) (Link, error) {
 // The caller holds s.mu.
 func (s *Set) lookUpAndWatchLink(name string) (Link, error) {
 	found, err := s.kernel.LinkByName(name)
-	var missing netlink.LinkNotFoundError
-	if errors.As(err, &missing) {
+	if _, ok := errors.AsType[netlink.LinkNotFoundError](err); ok {
 		s.links[name] = Link{Name: name}
 		return Link{}, fmt.Errorf("interface %s: %w", name, ErrNoLink)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"sync"
@@ -105,9 +106,7 @@ func (g *simulatedGroup) homeOf(port uint16) *simulatedHost { return g.hosts[int
 
 func (h *simulatedHost) changeMembers(change func(map[string]netip.Addr)) {
 	members := map[string]netip.Addr{}
-	for name, address := range *h.members.Load() {
-		members[name] = address
-	}
+	maps.Copy(members, *h.members.Load())
 	change(members)
 	delete(members, h.name)
 	h.members.Store(&members)

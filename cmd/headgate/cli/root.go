@@ -60,8 +60,7 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, out, errOu
 		return 0
 	}
 	code := ExitUsage // errors without a code come from cobra's parsing
-	var coded *ExitError
-	if errors.As(err, &coded) {
+	if coded, ok := errors.AsType[*ExitError](err); ok {
 		code = coded.Code
 	}
 	if text := err.Error(); text != "" {

@@ -57,7 +57,7 @@ func TestPagesListEveryKeyAnnotationMetricAndCommand(t *testing.T) {
 // to it as `--config`. The command run has a different help text for the flag, so it keeps its own description.
 func TestCommonFlagsAreDescribedOnce(t *testing.T) {
 	root := newCommandTree()
-	for _, name := range strings.Fields("a b") {
+	for name := range strings.FieldsSeq("a b") {
 		cmd := &cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}}
 		cmd.Flags().String("config", "", "the usual meaning")
 		root.AddCommand(cmd)

@@ -82,7 +82,7 @@ func (c *comparison) compareHosts() {
 func matchKeyOf(r *model.Route) string { return fmt.Sprintln(r.Match, r.Variant.Number) }
 
 func ownerOf(s model.Source) claim.Key {
-	return claim.Key{Kind: s.Kind, Key: snapshot.Key{Namespace: s.Namespace, Name: s.Name}}
+	return claim.Key{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}
 }
 
 func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {

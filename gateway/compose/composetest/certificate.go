@@ -53,7 +53,7 @@ func Certificate(spec CertificateSpec) *snapshot.Secret {
 	leafDER := signCertificate(leaf, ca, key.Public(), caKey)
 	chain := append(encodePEM("CERTIFICATE", leafDER), encodePEM("CERTIFICATE", caDER)...)
 	s := &snapshot.Secret{
-		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: spec.Namespace, Name: spec.Name}, UID: string(spec.UID)},
+		Namespace: spec.Namespace, Name: spec.Name, UID: string(spec.UID),
 		Type: "kubernetes.io/tls",
 		Data: snapshot.SecretData{"tls.crt": chain, "tls.key": encodePEM("PRIVATE KEY", pkcs8(key))},
 	}

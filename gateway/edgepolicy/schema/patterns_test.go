@@ -38,7 +38,7 @@ func TestNetworkPatternsAgreeWithTheParser(t *testing.T) {
 	texts := []string{"", "office", "10.0.0", "10.0.0.0/", "fe80::1%eth0", "10.0.0.1:80", "10.0.0.1, 10.0.0.2"}
 	for n := range 300 {
 		texts = append(texts, fmt.Sprintf("%d.0.0.1", n), fmt.Sprintf("10.0.0.%d", n))
-		for _, address := range strings.Fields("10.1.2.3 :: ::1 2001:DB8:: 0001:2:3:4:5:6:7:abcd ::ffff:192.0.2.1") {
+		for address := range strings.FieldsSeq("10.1.2.3 :: ::1 2001:DB8:: 0001:2:3:4:5:6:7:abcd ::ffff:192.0.2.1") {
 			texts = append(texts, address, fmt.Sprintf("%s/%d", address, n))
 		}
 	}

@@ -126,8 +126,8 @@ func ReadsKey(key string, value []byte) bool {
 	// Search backwards for speed: a Secret may have 10,000 entries, and the plugins filter, which is late in the list,
 	// has the cheapest test and accepts most entries.
 	kinds := Kinds()
-	for i := len(kinds) - 1; i >= 0; i-- {
-		if reads := kinds[i].ReadsKey; reads != nil && reads(key, value) {
+	for _, kind := range slices.Backward(kinds) {
+		if reads := kind.ReadsKey; reads != nil && reads(key, value) {
 			return true
 		}
 	}

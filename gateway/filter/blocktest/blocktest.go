@@ -17,7 +17,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-func policy() *snapshot.Meta { return &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "p"}} }
+func policy() *snapshot.Meta { return &snapshot.Meta{Namespace: "shop", Name: "p"} }
 
 // Read parses the value of a block from the YAML in text.
 func Read(t testing.TB, kind filter.Kind, text string) *filter.Outcome {
@@ -116,7 +116,7 @@ func (w *World) Secret(ref claim.Ref, s claim.Setting, content string) (*snapsho
 		return nil, w.Env().Refuse(s, problem.SecretNotFound,
 			fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", ref.In("shop"), content))
 	}
-	secret := &snapshot.Secret{Meta: snapshot.Meta{Key: ref.In("shop")}, Type: "Opaque", Data: snapshot.SecretData{}}
+	secret := &snapshot.Secret{Key: ref.In("shop"), Type: "Opaque", Data: snapshot.SecretData{}}
 	for key, value := range entries {
 		secret.Data[key] = []byte(value)
 	}
@@ -128,7 +128,7 @@ func (w *World) ConfigMap(ref claim.Ref, s claim.Setting) (*snapshot.ConfigMap, 
 	if !found {
 		return nil, w.Env().RefuseConfigMap(ref.In("shop"), s, "it does not exist; create it")
 	}
-	return &snapshot.ConfigMap{Meta: snapshot.Meta{Key: ref.In("shop")}, Data: entries}, nil
+	return &snapshot.ConfigMap{Key: ref.In("shop"), Data: entries}, nil
 }
 
 func (w *World) LargeConfigMap(ref claim.Ref, s claim.Setting) (*snapshot.ConfigMap, error) {

@@ -32,8 +32,8 @@ func corruptFields(rng *rand.Rand, v reflect.Value) {
 	corrupt := rng.IntN(25) == 0
 	switch kind := v.Kind(); {
 	case kind == reflect.Struct:
-		for i := range v.NumField() {
-			corruptFields(rng, v.Field(i))
+		for _, field := range v.Fields() {
+			corruptFields(rng, field)
 		}
 	case corrupt && rng.IntN(3) == 0:
 		v.SetZero()

@@ -18,7 +18,7 @@ func newDirectLAN(t *testing.T) *cluster {
 	c.options.DirectReturn = true
 	c.restart()
 	for _, n := range []string{"1", "2"} {
-		node := &snapshot.Node{Meta: snapshot.Meta{Key: snapshot.Key{Name: "n" + n}}, InternalIPs: addresses("10.0.0." + n)}
+		node := &snapshot.Node{Name: "n" + n, InternalIPs: addresses("10.0.0." + n)}
 		c.set("Node", "/n"+n, node)
 	}
 	return c

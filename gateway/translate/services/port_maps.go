@@ -138,7 +138,7 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 		servedEntries[port] = lastGoodData[port]
 		r.addStream(c, lastGoodStream)
 	}
-	r.lastGood[in.Key] = &snapshot.ConfigMap{Meta: snapshot.Meta{Key: in.Key}, Data: servedEntries}
+	r.lastGood[in.Key] = &snapshot.ConfigMap{Key: in.Key, Data: servedEntries}
 	return c
 }
 

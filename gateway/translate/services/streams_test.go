@@ -146,7 +146,7 @@ func TestPortMaps(t *testing.T) {
 	const served = "tcp 0.0.0.0:1, udp 0.0.0.0:80/udp, tcp .10:22"
 	c.expect(served, "its last good value holds")
 	// An unreadable ConfigMap keeps its ports, even with a new builder. A deleted ConfigMap loses them.
-	c.set("ConfigMap", "n/tcp", &snapshot.ConfigMap{Meta: snapshot.Meta{Key: keyOf("n/tcp")}, Unreadable: "forbidden"})
+	c.set("ConfigMap", "n/tcp", &snapshot.ConfigMap{Key: keyOf("n/tcp"), Unreadable: "forbidden"})
 	c.builder = c.builder.WithOptions(c.options)
 	c.expect(served, "forbidden")
 	c.set("ConfigMap", "n/tcp", nil)

@@ -206,8 +206,7 @@ func StableError(err error) error {
 			return fmt.Errorf("%w: %w", errNoResources, shortage)
 		}
 	}
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno // "no route to host", without addresses and ports that differ each time
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -140,9 +141,7 @@ func (c *Client) sendOnce(ctx context.Context, req controlRequest) (controlRespo
 	if err != nil {
 		return controlResponse{}, fmt.Errorf("make request %s %s: %w", req.method, req.path, err)
 	}
-	for k, v := range req.header {
-		httpRequest.Header[k] = v
-	}
+	maps.Copy(httpRequest.Header, req.header)
 	res, err := c.http.Do(httpRequest)
 	if err != nil {
 		return controlResponse{}, fmt.Errorf("%s %s: %w", req.method, req.path, wrapUnreachable(err))
@@ -170,8 +169,7 @@ type controlRequest struct {
 }
 
 func wrapUnreachable(err error) error {
-	var urlErr *url.Error
-	if errors.As(err, &urlErr) {
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err
 	}
 	return fmt.Errorf("%w: %w", ErrUnreachable, err)

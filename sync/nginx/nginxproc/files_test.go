@@ -85,8 +85,7 @@ func TestFiles(t *testing.T) {
 	// This configuration passes nginx -t but fails to load. The rollback needs c.pem from the configuration "three". After the rollback, no
 	// configuration refers to b.pem or f.pem.
 	err = proxy.Apply(t.Context(), env.withFiles(env.conf("broken", `error("broken")`, ""), "f.pem"))
-	var reloadErr *ReloadError
-	if !errors.As(err, &reloadErr) {
+	if _, ok := errors.AsType[*ReloadError](err); !ok {
 		t.Errorf("got %v, want a ReloadError", err)
 	}
 	env.eventually("the previous configuration", env.serves("three"))

@@ -58,7 +58,7 @@ func newSessionConfigMaps(s *session, pinned []snapshot.Key) *sessionConfigMaps 
 func (c *sessionConfigMaps) start(ctx context.Context) {
 	// Until a pinned ConfigMap has been read, a placeholder keeps it from looking deleted.
 	for _, key := range c.kind.pinned {
-		c.put(&snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: "the API server has not sent it yet"})
+		c.put(&snapshot.ConfigMap{Key: key, Unreadable: "the API server has not sent it yet"})
 	}
 	c.startWatches(ctx)
 }
@@ -69,7 +69,7 @@ func (c *sessionConfigMaps) isPinned(key snapshot.Key) bool {
 
 func configMapOverLimit(key snapshot.Key) *cachedObject {
 	reason := fmt.Sprintf("at most %d ConfigMaps are read, and its namespace names more than its share; name fewer", maxNamedWatches)
-	return &cachedObject{id: objectID{configMapKind, key}, value: &snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: reason}}
+	return &cachedObject{id: objectID{configMapKind, key}, value: &snapshot.ConfigMap{Key: key, Unreadable: reason}}
 }
 
 func (c *sessionConfigMaps) put(o *snapshot.ConfigMap) {
@@ -97,7 +97,7 @@ func (c *sessionConfigMaps) markForbidden(key snapshot.Key) {
 		}
 	}
 	c.put(&snapshot.ConfigMap{
-		Meta: snapshot.Meta{Key: key}, Forbidden: true,
+		Key: key, Forbidden: true,
 		Unreadable: "headgate may not list and watch configmaps in its namespace; have the administrator run 'headgate bootstrap'",
 	})
 }

@@ -192,8 +192,7 @@ func (h *healthMonitor) describeError(err error) string {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "connection refused"
 	}
-	var dns *net.DNSError
-	if errors.As(err, &dns) {
+	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		return fmt.Sprintf("its name %s does not resolve: %s", dns.Name, dns.Err)
 	}
 	text := err.Error()

@@ -54,7 +54,7 @@ func TestSnapshotsAreSortedAndImmutable(t *testing.T) {
 			key := keys.Draw(t, "key")
 			switch rapid.IntRange(0, 3).Draw(t, "step") {
 			case 0, 1: // puts are twice as likely as removes
-				o := &snapshot.Service{Meta: snapshot.Meta{Key: key}}
+				o := &snapshot.Service{Key: key}
 				table.put(&cachedObject{id: objectID{"Service", key}, value: o})
 				want[key] = o
 			case 2:

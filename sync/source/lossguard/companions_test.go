@@ -11,7 +11,7 @@ import (
 // headgate itself creates companion Services, and may remove them again. So the loss guard must leave them out of the counts by which it
 // detects a mass deletion.
 func TestCompanionsAreNotCounted(t *testing.T) {
-	web := snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}}
+	web := snapshot.Meta{Namespace: "shop", Name: "web"}
 	companion := snapshot.Meta{Key: snapshot.CompanionKey(web.Key)}
 	pods := []snapshot.Endpoint{{Ready: true, Addresses: []netip.Addr{netip.MustParseAddr("10.244.0.1")}}}
 	got := new(counter).measure(&snapshot.Snapshot{

@@ -31,7 +31,7 @@ func newCluster(n int) *fakeCluster {
 		services:  map[snapshot.Key]*snapshot.Service{},
 		slices:    map[snapshot.Key]*snapshot.EndpointSlice{},
 	}
-	c.classes[snapshot.Key{Name: "ours"}] = &snapshot.IngressClass{Meta: snapshot.Meta{Key: snapshot.Key{Name: "ours"}}}
+	c.classes[snapshot.Key{Name: "ours"}] = &snapshot.IngressClass{Name: "ours"}
 	for i := range n {
 		c.addApp(i)
 	}
@@ -54,7 +54,7 @@ func (c *fakeCluster) addApp(i int) {
 }
 
 func (c *fakeCluster) setEndpoints(app, count int) {
-	slice := &snapshot.EndpointSlice{Meta: snapshot.Meta{Key: appKey(app)}, Service: appKey(app)}
+	slice := &snapshot.EndpointSlice{Key: appKey(app), Service: appKey(app)}
 	for at := range count {
 		slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{
 			Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, byte(app), byte(at)})}, Ready: true, Serving: true,
@@ -516,7 +516,7 @@ func TestInvariantsUnderRandomChanges(t *testing.T) {
 func TestLoadBalancersAreCountedSeparately(t *testing.T) {
 	s := newScenario(t, 100)
 	for i := range 12 {
-		s.services[appKey(i)] = &snapshot.Service{Meta: snapshot.Meta{Key: appKey(i)}, LoadBalancer: &snapshot.LoadBalancer{}}
+		s.services[appKey(i)] = &snapshot.Service{Key: appKey(i), LoadBalancer: &snapshot.LoadBalancer{}}
 	}
 	s.pass()
 	s.injectFault()
@@ -535,7 +535,7 @@ func TestRoutesAreLostWithTheirGatewayClass(t *testing.T) {
 	gateway.Spec.GatewayClassName = "edge"
 	complete := snapshot.Snapshot{GatewayClasses: []*snapshot.GatewayClass{class}, Gateways: []*snapshot.Gateway{gateway}}
 	for i := range 20 {
-		complete.HTTPRoutes = append(complete.HTTPRoutes, &snapshot.HTTPRoute{Meta: snapshot.Meta{Key: appKey(i)}})
+		complete.HTTPRoutes = append(complete.HTTPRoutes, &snapshot.HTTPRoute{Key: appKey(i)})
 	}
 	now := time.Unix(10_000, 0)
 	withoutClass := complete

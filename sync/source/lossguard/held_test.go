@@ -12,7 +12,7 @@ func TestOptionalKindsAreHeldWithTheRestButCauseNoHold(t *testing.T) {
 	s := newScenario(t, 40)
 	withNodes := s.snapshot()
 	for i := range 40 {
-		withNodes.Nodes = append(withNodes.Nodes, &snapshot.Node{Meta: snapshot.Meta{Key: appKey(i)}})
+		withNodes.Nodes = append(withNodes.Nodes, &snapshot.Node{Key: appKey(i)})
 	}
 	withoutNodes := s.snapshot()
 	s.injectFault()

@@ -15,7 +15,7 @@ func snapshotWithOnePod(namespace, service, pod, address string) *snapshot.Snaps
 	key := snapshot.Key{Namespace: namespace, Name: service}
 	addrPort := netip.MustParseAddrPort(address)
 	return &snapshot.Snapshot{EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
-		Meta: snapshot.Meta{Key: key}, Service: key, Ports: []snapshot.EndpointPort{{Number: addrPort.Port()}},
+		Key: key, Service: key, Ports: []snapshot.EndpointPort{{Number: addrPort.Port()}},
 		Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{addrPort.Addr()}, Pod: pod, Ready: service == "web"}},
 	})}
 }

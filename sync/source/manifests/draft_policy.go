@@ -22,7 +22,7 @@ const backendTLSPolicyKind = "BackendTLSPolicy"
 // so the first target decides it, and targets in other namespaces are dropped.
 func unreadablePolicy(meta metav1.Object, raw []byte) snapshot.Object {
 	key := snapshot.Key{Namespace: cmp.Or(meta.GetNamespace(), "default"), Name: meta.GetName()}
-	policy := &snapshot.BackendTLSPolicy{Meta: snapshot.Meta{Key: key}, Unreadable: true}
+	policy := &snapshot.BackendTLSPolicy{Key: key, Unreadable: true}
 	for i, ref := range findServiceRefs(raw) {
 		if i == 0 {
 			policy.TargetNamespace = ref.Namespace

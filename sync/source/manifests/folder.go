@@ -364,8 +364,7 @@ func whyUnreadable(err error) string {
 
 // withoutPath strips the operation and the path from an error, because the fault already names the file.
 func withoutPath(err error) error {
-	var path *fs.PathError
-	if errors.As(err, &path) {
+	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		return path.Err
 	}
 	return err

@@ -54,7 +54,7 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	if guessedKind.Name == snapshot.KindEdgePolicy { // Only the name is needed: routes that reference an invalid policy fail closed.
 		var header metav1.PartialObjectMetadata
 		decodeWhatFits(manifest, &header)
-		return &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: header.Namespace, Name: header.Name}}}, guessedKind.Name
+		return &snapshot.EdgePolicy{Namespace: header.Namespace, Name: header.Name}, guessedKind.Name
 	}
 	if guessedKind.Group == snapshot.GatewayGroup {
 		snapshot.FitTypes(manifest)

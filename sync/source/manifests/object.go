@@ -58,8 +58,7 @@ func parseIn(namespace, name string, content []byte) *parseResult {
 	if err != nil {
 		r.hasSyntaxError = true
 		r.faults = []snapshot.Fault{{Origin: formatOrigin(name, 1), Message: err.Error()}}
-		var syntax *syntaxError
-		if errors.As(err, &syntax) {
+		if syntax, ok := errors.AsType[*syntaxError](err); ok {
 			r.faults[0].Origin = formatOrigin(name, syntax.line)
 		}
 		r.readFileWithSyntaxError(name, documents)

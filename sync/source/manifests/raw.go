@@ -31,8 +31,7 @@ func Split(name string, content []byte) ([]Raw, *snapshot.Fault) { return SplitP
 // SplitPart is like Split, for the part of a file that follows linesBefore lines.
 func SplitPart(name string, content []byte, linesBefore int) ([]Raw, *snapshot.Fault) {
 	all, err := parseDocuments(name, content)
-	var syntax *syntaxError
-	if errors.As(err, &syntax) {
+	if syntax, ok := errors.AsType[*syntaxError](err); ok {
 		return nil, &snapshot.Fault{Origin: formatOrigin(name, linesBefore+syntax.line), Message: syntax.text}
 	}
 	var objects []Raw

@@ -45,7 +45,7 @@ func TestYAMLAndJSONOutputsAreEquivalent(t *testing.T) {
 			t.Fatal(err)
 		}
 		var documents []any
-		for _, document := range bytes.Split(YAML(o, "test"), []byte("---\n")) {
+		for document := range bytes.SplitSeq(YAML(o, "test"), []byte("---\n")) {
 			var decoded any
 			if err := yaml.UnmarshalStrict(document, &decoded); err != nil {
 				t.Fatalf("%s: %v\n%s", name, err, document)

@@ -165,7 +165,7 @@ func objectExists(kinds []snapshot.Kind, s *snapshot.Snapshot, o problem.Object)
 
 func (w *Writer) buildEvent(tracked *trackedEvent) *eventsv1.Event {
 	return &eventsv1.Event{
-		ObjectMeta:          metav1.ObjectMeta{Namespace: tracked.namespace(), Name: tracked.eventName()},
+		Namespace: tracked.namespace(), Name: tracked.eventName(),
 		EventTime:           metav1.NowMicro(),
 		ReportingController: reportingController,
 		ReportingInstance:   textfile.Shorten(w.config.Identity, instanceLimit),

@@ -17,7 +17,7 @@ func TestIngressesAreComparedOnlyAfterAChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	web := &snapshot.Ingress{
-		Meta:            snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}, UID: "u1", ResourceVersion: "1"},
+		Namespace: "shop", Name: "web", UID: "u1", ResourceVersion: "1",
 		StatusAddresses: []networkingv1.IngressLoadBalancerIngress{{IP: "192.0.2.1"}},
 	}
 	desired := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}, ServedIngresses: []snapshot.Key{web.Key}}

@@ -40,7 +40,7 @@ func newWriter(t *testing.T, addresses ...string) *Writer {
 
 func ingress(name, uid, version string, published ...networkingv1.IngressLoadBalancerIngress) *snapshot.Ingress {
 	return &snapshot.Ingress{
-		Meta:            snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}, UID: uid, ResourceVersion: version},
+		Namespace: "shop", Name: name, UID: uid, ResourceVersion: version,
 		StatusAddresses: published,
 	}
 }

@@ -52,7 +52,7 @@ func TestReadySumsUpTheConditionsOfAPolicy(t *testing.T) {
 		"Ready False SecretNotFound: no such Secret":                        {Unresolved: noSecret, Provider: edgepolicy.ProviderPending},
 		"Ready Unknown Pending: The identity provider has not answered yet": {Served: served, Provider: edgepolicy.ProviderPending},
 	} {
-		s.Object = &snapshot.EdgePolicy{Meta: snapshot.Meta{Generation: 7}}
+		s.Object = &snapshot.EdgePolicy{Generation: 7}
 		status := policyStatus(&Desired{Policies: []*edgepolicy.Status{&s}}, snapshot.Key{})
 		c := status.Conditions[len(status.Conditions)-1]
 		if got := fmt.Sprintf("%s %s %s: %s", c.Type, c.Status, c.Reason, c.Message); got != want {

@@ -26,7 +26,7 @@ func TestReportsProblemsWhenStreamProcessIsDown(t *testing.T) {
 		}
 	}
 	snap := &snapshot.Snapshot{
-		Services: []*snapshot.Service{{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "db"}, UID: "u"}}},
+		Services: []*snapshot.Service{{Namespace: "shop", Name: "db", UID: "u"}},
 	}
 	supervisor := New(config)
 	supervisor.desired = newDesiredTable(relay.Table{Streams: []relay.Stream{stream("greedy", maxEntries), stream("shop", 0)}})

@@ -55,7 +55,7 @@ func TestReadmeShowsOnlyMakeRunAndMakeTest(t *testing.T) {
 	var commands []string
 	blocks := fencedCodeBlocks(readRepoFile(t, "README.md"))
 	code := strings.Join(blocks, "\n")
-	for _, line := range strings.Split(code, "\n") {
+	for line := range strings.SplitSeq(code, "\n") {
 		command, _, _ := strings.Cut(line, "#")
 		command = strings.TrimSpace(command)
 		if strings.HasPrefix(command, "make ") {

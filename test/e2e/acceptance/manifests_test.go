@@ -94,8 +94,8 @@ func ingress(name, host, path, pathType, service string, extraFields ...string) 
 	metadata := "  name: " + name + "\n"
 	spec := ""
 	for _, field := range extraFields {
-		if strings.HasPrefix(field, "spec:") {
-			spec += "  " + strings.TrimPrefix(field, "spec:") + "\n"
+		if after, ok := strings.CutPrefix(field, "spec:"); ok {
+			spec += "  " + after + "\n"
 			continue
 		}
 		metadata += "  " + field + "\n"

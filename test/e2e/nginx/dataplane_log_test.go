@@ -168,7 +168,7 @@ func TestCombinedAccessLog(t *testing.T) {
 	b, err := os.ReadFile(builtinLog)
 	product.Must(t, err)
 	// Apply the intended differences to each built-in line before comparing it.
-	for _, builtinLine := range strings.Split(strings.TrimSpace(string(b)), "\n") {
+	for builtinLine := range strings.SplitSeq(strings.TrimSpace(string(b)), "\n") {
 		builtinLine = strings.ReplaceAll(builtinLine, "?token=s3cret", "")
 		builtinLine = strings.Replace(builtinLine, " - a [", " - - [", 1)
 		builtinLine = strings.ReplaceAll(builtinLine, `"password=s3cret"`, `"-"`)

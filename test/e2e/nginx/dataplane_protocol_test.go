@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/fcgi"
@@ -327,9 +328,7 @@ func TestFastCGI(t *testing.T) {
 		seen := map[string]string{
 			"METHOD": r.Method, "HOST": r.Host, "URI": r.URL.RequestURI(), "BODY": fmt.Sprint(len(body)), "REMOTE": clientIP,
 		}
-		for name, value := range fcgi.ProcessEnv(r) {
-			seen[name] = value
-		}
+		maps.Copy(seen, fcgi.ProcessEnv(r))
 		for name := range r.Header {
 			seen["Header "+name] = r.Header.Get(name)
 		}

@@ -98,7 +98,7 @@ func readAllowances(t *testing.T) map[string]allowances {
 		if all[caseName] == nil {
 			all[caseName] = allowances{}
 		}
-		for _, allowance := range strings.Fields(allowanceList) {
+		for allowance := range strings.FieldsSeq(allowanceList) {
 			all[caseName][allowance] = false
 		}
 	}

@@ -226,7 +226,7 @@ func (f companionFixture) checkRefusals(t *testing.T, h *companionHost) {
 	f.applyService(t, "headgate-np-taken", "app: other", 80) // a user's Service that has the name of the companion of "taken"
 	quotas := f.Client.CoreV1().ResourceQuotas(f.namespace)
 	zeroNodePorts := corev1.ResourceList{corev1.ResourceServicesNodePorts: resource.MustParse("0")}
-	quota := &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "ports"}, Spec: corev1.ResourceQuotaSpec{Hard: zeroNodePorts}}
+	quota := &corev1.ResourceQuota{Name: "ports", Spec: corev1.ResourceQuotaSpec{Hard: zeroNodePorts}}
 	quota, err := quotas.Create(t.Context(), quota, metav1.CreateOptions{})
 	product.Must(t, err)
 	quota.Status = corev1.ResourceQuotaStatus{Hard: zeroNodePorts, Used: zeroNodePorts} // the test cluster runs no quota controller

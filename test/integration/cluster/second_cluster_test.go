@@ -82,7 +82,7 @@ func testSecondClusterCommands(t *testing.T, green *apiserver.Cluster) {
 	// Now add cart to green. Its annotation asks to be reached through a NodePort, so headgate must create a "companion" Service of that type.
 	// That fails until `bootstrap --companions` grants the permission. A NodePort also needs a Node, so create one first.
 	_, err := green.Client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: "worker"},
+		Name: "worker",
 		Status: corev1.NodeStatus{
 			Addresses:  []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "10.244.75.1"}},
 			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},

@@ -163,7 +163,7 @@ func assertUnneededOperationsForbidden(t *testing.T, client kubernetes.Interface
 		},
 		"create a Lease elsewhere": func() error {
 			_, err := client.CoordinationV1().Leases("kube-system").Create(ctx,
-				&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "edge-status"}}, metav1.CreateOptions{})
+				&coordinationv1.Lease{Name: "edge-status"}, metav1.CreateOptions{})
 			return err
 		},
 		"read Events": func() error {

@@ -539,10 +539,8 @@ func (g *gateway) assertStillHealthy(t *testing.T, host, want string) {
 func (g *gateway) checkOutcome(t *testing.T, testCase rawRequestCase) {
 	t.Helper()
 	got := g.observeOutcome(t, testCase)
-	for _, want := range testCase.wants {
-		if got == want {
-			return
-		}
+	if slices.Contains(testCase.wants, got) {
+		return
 	}
 	t.Errorf("%q\ngot  %s\nwant one of %q", truncate(testCase.raw, 400), truncate(got, 1000), testCase.wants)
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -254,10 +255,8 @@ func TestHTTP2(t *testing.T) {
 	for _, testCase := range http2Cases() {
 		t.Run(testCase.name, func(t *testing.T) {
 			got := g.observeHTTP2Outcome(t, testCase)
-			for _, want := range testCase.wants {
-				if got == want {
-					return
-				}
+			if slices.Contains(testCase.wants, got) {
+				return
 			}
 			t.Errorf("%q\ngot  %s\nwant one of %q", truncate(fmt.Sprint(testCase.fields), 300), truncate(got, 1000), testCase.wants)
 		})

@@ -98,7 +98,7 @@ func referencedServices(objects []manifests.Raw) map[snapshot.Key]*corev1.Servic
 			key := snapshot.Key{Namespace: cmp.Or(namespace, o.Key.Namespace), Name: name}
 			service := services[key]
 			if service == nil {
-				service = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}}
+				service = &corev1.Service{Namespace: key.Namespace, Name: key.Name}
 				services[key] = service
 			}
 			if !slices.Contains(service.Spec.Ports, port) {

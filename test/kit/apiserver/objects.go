@@ -57,7 +57,7 @@ func (c *Cluster) Namespace(t testing.TB, prefix string) string {
 	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
 	defer cancel()
 	ns, err := c.Client.CoreV1().Namespaces().Create(ctx,
-		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{GenerateName: prefix + "-"}}, metav1.CreateOptions{})
+		&corev1.Namespace{GenerateName: prefix + "-"}, metav1.CreateOptions{})
 	product.Must(t, err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), requestTimeout)

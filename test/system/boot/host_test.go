@@ -304,8 +304,7 @@ func (h *host) mustRun(t *testing.T, script string) string {
 func (h *host) mustFail(t *testing.T, script string) string {
 	t.Helper()
 	out, err := h.run(t.Context(), "sh", "-c", script)
-	var exit *exec.ExitError
-	if !errors.As(err, &exit) {
+	if _, ok := errors.AsType[*exec.ExitError](err); !ok {
 		t.Fatalf("%s: %s did not fail: %v\n%s", h.name, script, err, out)
 	}
 	return out

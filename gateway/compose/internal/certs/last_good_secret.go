@@ -26,7 +26,7 @@ type LastGoodSecret struct {
 
 func (s *LastGoodSecret) toSecret() *snapshot.Secret {
 	data := snapshot.SecretData{"tls.crt": s.Certificate, "tls.key": s.PrivateKey, "ca.crt": s.CA}
-	return &snapshot.Secret{Meta: snapshot.Meta{Key: s.Key}, Type: core.TLSSecretType, Data: data}
+	return &snapshot.Secret{Key: s.Key, Type: core.TLSSecretType, Data: data}
 }
 
 func (s *LastGoodSecret) hasSameData(other *LastGoodSecret) bool {

@@ -195,7 +195,7 @@ func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []
 		}
 	}
 	for _, p := range problems {
-		gatewaySite := st.Gateways.Sites[claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}]
+		gatewaySite := st.Gateways.Sites[claim.Key{Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}]
 		isAddressError := p.Reason == problem.AllocationFailed || p.Reason == problem.ForeignStatus
 		if gatewaySite != nil && isAddressError {
 			gatewaySite.AddressError = p.Message

@@ -339,5 +339,5 @@ func (st *Stage) serviceOf(ref Ref) *snapshot.Service {
 		return st.Inputs.Services[ref.Service]
 	}
 	name := ref.Service.Name
-	return &snapshot.Service{Meta: snapshot.Meta{Key: core.KeyOfName(name)}, Type: snapshot.ServiceExternalName, ExternalName: name}
+	return &snapshot.Service{Key: core.KeyOfName(name), Type: snapshot.ServiceExternalName, ExternalName: name}
 }

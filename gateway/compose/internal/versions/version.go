@@ -203,5 +203,5 @@ func regexesOfMatches(paths []claim.Path) []string {
 
 // KeyOfSource returns the key of the object that a route comes from.
 func KeyOfSource(s model.Source) claim.Key {
-	return claim.Key{Kind: s.Kind, Key: snapshot.Key{Namespace: s.Namespace, Name: s.Name}}
+	return claim.Key{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}
 }

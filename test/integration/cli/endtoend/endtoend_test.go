@@ -72,8 +72,7 @@ func (g *gateway) runStatusCommand() (map[string]any, int) {
 	g.t.Helper()
 	out, err := g.Command("status", "-o", "json").Output()
 	code := 0
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		code = exit.ExitCode()
 	}
 	var report map[string]any
