@@ -6,6 +6,7 @@ import (
 
 	"headgate/api/admin"
 	"headgate/gateway/failure"
+	"headgate/gateway/filter/canary"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/internal/health"
@@ -27,15 +28,15 @@ func (t Table) WithFailures(failures []failure.Summary) Table {
 	return t
 }
 
-func trafficKey(host *model.Host, route *model.Route) traffic.RouteKey {
-	return traffic.ParseLabel(string(traffic.AppendLabel(nil, host.Name, route.Source)))
+func trafficKey(host *model.Host, source model.Source) traffic.RouteKey {
+	return traffic.ParseLabel(string(traffic.AppendLabel(nil, host.Name, source)))
 }
 
 func (t Table) faultOf(host *model.Host, route *model.Route) failure.Reason {
 	if len(t.faults) == 0 { // A search of a healthy site then allocates no keys.
 		return ""
 	}
-	return t.faults[trafficKey(host, route)]
+	return t.faults[trafficKey(host, route.Source)]
 }
 
 // worstCause prefers what makes requests fail to the problems, which may be harmless.
@@ -105,7 +106,8 @@ func (t Table) routesOf(key traffic.RouteKey) (routes []*model.Route) {
 			continue
 		}
 		for _, route := range slices.Concat(host.Routes, []*model.Route{host.Rest}) {
-			if route != nil && trafficKey(host, route) == key {
+			isCanaryKey := func(c canary.Canary) bool { return trafficKey(host, c.Source()) == key }
+			if route != nil && (trafficKey(host, route.Source) == key || slices.ContainsFunc(canaries(route), isCanaryKey)) {
 				routes = append(routes, route)
 			}
 		}

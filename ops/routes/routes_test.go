@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"headgate/gateway/filter/canary"
 	"headgate/gateway/filter/cors"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
@@ -78,12 +79,16 @@ func TestClosedExplainsRejectedPaths(t *testing.T) {
 }
 
 func TestHasRoute(t *testing.T) {
+	table := shopTable()
+	next := canary.Canary{From: [5]string{"Ingress", "shop", "next", "next", "80"}}
+	table.Model.Hosts[0].Routes[1].Filters = []model.Filter{canary.Filter{List: []canary.Canary{next}}}
 	for label, want := range map[string]bool{
+		"a.test\nshop/next\nnext\n80":   true,
 		"a.test\nshop/web\nweb\n80":     true,
 		"a.test\nshop/web\nearlier\n80": false,
 		"b.test\nshop/web\nweb\n80":     false,
 	} {
-		if got := shopTable().HasRoute(traffic.ParseLabel(label)); got != want {
+		if got := table.HasRoute(traffic.ParseLabel(label)); got != want {
 			t.Errorf("%q: got %v, want %v", label, got, want)
 		}
 	}

@@ -60,7 +60,7 @@ func (t Table) Detail(hit Hit) Detail {
 		d.Checks = appendMissing(d.Checks, routecheck.Checks(r))
 	}
 	for _, summary := range t.failures {
-		if slices.ContainsFunc(hit.variants, func(r *model.Route) bool { return trafficKey(hit.host, r) == traffic.RouteOf(summary) }) {
+		if slices.ContainsFunc(hit.variants, func(r *model.Route) bool { return trafficKey(hit.host, r.Source) == traffic.RouteOf(summary) }) {
 			d.Failures = append(d.Failures, summary)
 		}
 	}

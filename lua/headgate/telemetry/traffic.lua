@@ -8,7 +8,7 @@ local series_store = require "headgate.telemetry.series_store"
 local outbox = require "headgate.telemetry.outbox"
 
 local RECEIVED, SENT, DURATION = series_store.RECEIVED_SLOT, series_store.SENT_SLOT, series_store.DURATION_SLOT
-local BUCKETS = series_store.BUCKETS
+local BUCKETS, UPSTREAM_TIME = series_store.BUCKETS, series_store.UPSTREAM_TIME_SLOT
 -- Codes are ordered by status.
 local FIRST_4XX_CODE, FIRST_5XX_CODE = 400 * series_store.CODES_PER_STATUS, 500 * series_store.CODES_PER_STATUS
 
@@ -31,11 +31,19 @@ local MERGED_LABEL = "\1" -- marks that merged record for the daemon
 -- The struct cannot grow, because a daemon of release 1.1 may read it. So a record with requests of more than 30 s is followed by an empty
 -- one. Its label consists of this byte, the long buckets from the second on as 32-bit counts, and the label of the route.
 local LONG_MARK = "\2"
--- An empty record with this label precedes a route whose only responses below 500 are permanent redirects. The proxy's redirect to HTTPS
--- is one, and does not show that a failing route has recovered.
+-- An empty record with this label precedes a route whose only responses below 500 are permanent redirects of the proxy itself. Its
+-- redirect to HTTPS does not show that a failing route has recovered.
 local REDIRECTS_MARK = "\3"
 local PERMANENT_REDIRECTS = { [301] = true, [308] = true }
 local SENT_LONG_BUCKETS = series_store.LONG_BUCKETS - 1
+
+local function count_proxied(entry)
+    local count = 0
+    for bucket = 1, BUCKETS do
+        count = count + entry[UPSTREAM_TIME + bucket]
+    end
+    return count
+end
 
 --- @treturn table call its functions in this order, without yielding in between. Repeat code() and route() for each route.
 --   begin()
@@ -105,6 +113,9 @@ function _M.new(deps)
         end
         if entry.long then
             add_long(entry.long)
+        end
+        if redirects > 0 and count_proxied(entry) > record.errors then
+            redirects = 0 -- A pod has sent one of them.
         end
         if per_route then
             append_record(entry.label)

@@ -7,8 +7,10 @@ local traffic = require "headgate.telemetry.traffic"
 
 describe("traffic", function()
     -- Each request sends 100 bytes and takes 20 ms. The request with status 101 is a tunnel, such as a WebSocket, and is in no duration
-    -- bucket.
-    local function queued_statistics(free_queue_bytes, statuses_of_a)
+    -- bucket. A response comes from a pod, unless its status is a key of own_statuses.
+    local function queued_statistics(free_queue_bytes, statuses_of_a, own_statuses)
+        local is_from_pod
+        local function upstream_time() return is_from_pod and 0 or nil end
         local dict, queue = fixture.dict(), fixture.dict()
         local handover = fixture.handover()
         local function always(value) return function() return value end end
@@ -16,13 +18,14 @@ describe("traffic", function()
         metrics.prepare(dict)
         local collector = metrics.new({
             dict = dict, get = always("GET"), handover = handover, age = always(0.02),
-            fields = { bytes_sent = always(100), response_time = always(0) },
-            numbers = { get_integer = always(100), get_seconds = always(0) },
+            fields = { bytes_sent = always(100), response_time = upstream_time },
+            numbers = { get_integer = always(100), get_seconds = upstream_time },
             traffic = traffic.new({ dict = queue, now = always(1000.5) }),
         })
         local function count_requests(route, statuses)
             for _, status in ipairs(statuses) do
                 handover.set_label(route)
+                is_from_pod = not (own_statuses or {})[status]
                 collector:count(status)
             end
         end
@@ -54,10 +57,11 @@ describe("traffic", function()
         }, queued_statistics(1e7))
     end)
 
-    it("marks a route that has only redirected or failed", function()
+    it("marks a route that has only failed, or been redirected by the proxy", function()
         local MARK = "\3"
-        assert.equal(0, queued_statistics(1e7, { 308, 301, 502 })[MARK].requests)
-        assert.is_nil(queued_statistics(1e7, { 308, 200, 502 })[MARK])
+        assert.equal(0, queued_statistics(1e7, { 308, 301, 502 }, { [301] = true, [308] = true })[MARK].requests)
+        assert.is_nil(queued_statistics(1e7, { 308, 200, 502 }, { [308] = true })[MARK])
+        assert.is_nil(queued_statistics(1e7, { 308, 301, 502 }, { [308] = true })[MARK])
     end)
 
     it("reports only the sum while the queue is nearly full", function()

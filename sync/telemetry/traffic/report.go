@@ -32,7 +32,7 @@ const (
 	longPrefixBytes = 1 + bytesPerWord*longBuckets
 )
 
-// An empty record with this label precedes a route whose only responses below 500 are permanent redirects.
+// An empty record with this label precedes a route whose only responses below 500 are the proxy's own permanent redirects.
 const redirectsLabel = "\x03"
 
 // recordBytes is the size of a record without its label.
@@ -40,7 +40,7 @@ const recordBytes = bytesPerWord * (wordFirstBucket + basicBuckets)
 
 var errTruncatedReport = errors.New("the proxy's traffic report is truncated")
 
-// The arguments of visit are valid only during that call. hasSuccess is set if a response was neither a 5xx nor a permanent redirect.
+// The arguments of visit are valid only during that call. hasSuccess is set if a response was neither a 5xx nor such a redirect.
 func decodeReport(report []byte, visit func(second uint32, label []byte, c *counts, hasSuccess bool)) error {
 	var c counts
 	hasOnlyRedirects := false

@@ -8,7 +8,7 @@ import (
 )
 
 // A quiet route has too few requests in half a minute to count as failing. So the Meter also follows its "streak": the faults since the
-// last response with a status below 500, other than a permanent redirect.
+// last response with a status below 500, other than a permanent redirect by the proxy itself.
 
 const (
 	minStreak = 5
