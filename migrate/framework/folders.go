@@ -1,6 +1,7 @@
 package framework
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/internal/lazyregexp"
+	"headgate/migrate/report"
 )
 
 // nameFoldersExactly adds the exact path /a/ to each rule for the string prefix /a/, if the host has a rule for exactly /a. Should that
@@ -21,8 +23,16 @@ func (c *Conversion) nameFoldersExactly() {
 	var folders []ruleOfRoute
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
-			if len(rule.StringPrefix) > 1 && strings.HasSuffix(rule.StringPrefix, "/") && c.needsExactFolder(r, rule) {
+			if len(rule.StringPrefix) <= 1 || !strings.HasSuffix(rule.StringPrefix, "/") {
+				continue
+			}
+			switch n := c.neighborsOfFolder(r, rule); {
+			case n.hasExactBarePath && !n.hasRival:
 				folders = append(folders, ruleOfRoute{r, rule})
+			case n.isBarePathStricter && !n.isTaken:
+				c.Verdicts[r.Source].AddFindings(report.Finding{Level: report.Different, Message: fmt.Sprintf(
+					"requests for %s can get 400, because %s is protected or blocked; add an Exact rule for %[1]s, "+
+						"and repeat there the conditions and policies of the other rules that match it", rule.barePath()+"/", rule.barePath())})
 			}
 		}
 	}
@@ -41,27 +51,55 @@ func (r *Rule) barePath() string {
 	return strings.TrimSuffix(path, "/")
 }
 
-// regexComment matches a comment of PCRE, which Go cannot parse.
-var regexComment = lazyregexp.New(`\(\?#[^)]*\)`)
+// These constructs of PCRE are unknown to Go.
+var (
+	regexComment    = lazyregexp.New(`\(\?#[^)]*\)`)
+	regexLookaround = lazyregexp.New(`\(\?<?[=!]`)
+)
 
-// An exact path outranks all other matches, so it must not be added where it would take requests from another rule. Rules with the same
-// string prefix lose none, because each of them gets the exact path.
-func (c *Conversion) needsExactFolder(r *Route, rule *Rule) bool {
+// regexMayMatch errs towards true. A lookaround becomes an optional group, which matches wherever it does.
+func regexMayMatch(pattern, path string) bool {
+	pattern = regexLookaround.ReplaceAllString(regexComment.ReplaceAllString(pattern, ""), "(?:|")
+	matches, err := regexp.MatchString("^(?:"+pattern+")$", path)
+	return matches || err != nil
+}
+
+// folderNeighbors describes the other rules around the folder /a/.
+type folderNeighbors struct {
+	hasExactBarePath   bool // a rule names /a exactly
+	isBarePathStricter bool // such a rule refuses requests that the folder's rule admits
+	// hasRival means that another rule matches /a/. An exact path outranks all other matches, so it would take that rule's requests. Rules
+	// with the same string prefix lose none, because each of them gets the exact path.
+	hasRival bool
+	isTaken  bool // a rival gets all requests for /a/, and either names it exactly or protects it
+}
+
+func (c *Conversion) neighborsOfFolder(r *Route, rule *Rule) (n folderNeighbors) {
 	bare := rule.barePath()
-	hasExactBarePath, hasRival := false, false
-	c.eachCompetingMatch(r, func(_ *Route, other *Rule, m gatewayv1.HTTPRouteMatch) {
-		switch kind, path := PathOf(m); kind {
-		case gatewayv1.PathMatchExact:
-			hasExactBarePath = hasExactBarePath || path == bare
-			hasRival = hasRival || path == bare+"/"
-		case gatewayv1.PathMatchRegularExpression:
-			matches, err := regexp.MatchString("^(?:"+regexComment.ReplaceAllString(path, "")+")$", bare+"/")
-			hasRival = hasRival || matches || err != nil
-		case gatewayv1.PathMatchPathPrefix:
-			hasRival = hasRival || strings.TrimSuffix(path, "/") == bare && other.StringPrefix != rule.StringPrefix
+	c.eachCompetingMatch(r, func(otherRoute *Route, other *Rule, m gatewayv1.HTTPRouteMatch) {
+		switch kind, path := PathOf(m); {
+		case kind == gatewayv1.PathMatchExact && path == bare:
+			n.hasExactBarePath = true
+			n.isBarePathStricter = n.isBarePathStricter || refusesMore(otherRoute.policiesOf(other), r.policiesOf(rule)) ||
+				otherRoute.ruleRestrictsAccess(other) && !r.ruleRestrictsAccess(rule)
+		case kind == gatewayv1.PathMatchExact && path == bare+"/":
+			n.hasRival, n.isTaken = true, n.isTaken || !hasConditions(m)
+		case kind == gatewayv1.PathMatchRegularExpression && regexMayMatch(path, bare+"/"):
+			n.hasRival, n.isTaken = true, n.isTaken || !hasConditions(m) && otherRoute.ruleRestrictsAccess(other)
+		case kind == gatewayv1.PathMatchPathPrefix && strings.TrimSuffix(path, "/") == bare && other.StringPrefix != rule.StringPrefix:
+			n.hasRival = true
 		}
 	})
-	return hasExactBarePath && !hasRival
+	return n
+}
+
+// refusesMore reports whether policies has a check or a fixed refusal that others lacks.
+func refusesMore(policies, others []*Policy) bool {
+	return slices.ContainsFunc(policies, func(p *Policy) bool {
+		response, _ := p.Spec["respond"].(Map)
+		isRefusal := slices.Contains([]any{401, 403, 404}, response["status"])
+		return (isRefusal || p.RestrictsAccess()) && !slices.Contains(others, p)
+	})
 }
 
 func (r *Rule) forExactFolder() *Rule {

@@ -106,11 +106,10 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 			return // A prefix such as /shop or /admin/users has no path in common with the new regex.
 		}
 		rest := strings.TrimPrefix(otherPath, prefix)
-		hasConditions := m.Method != nil || len(m.Headers) > 0 || len(m.QueryParams) > 0
 		switch {
 		// The other rule takes only some requests for its path, such as those with POST, or those for one hostname. A regex can only exclude
 		// the path as a whole.
-		case hasConditions || !slices.Equal(r.Hostnames, otherRoute.Hostnames):
+		case hasConditions(m) || !slices.Equal(r.Hostnames, otherRoute.Hostnames):
 			obstacle = "some requests for " + otherPath + " belong to another rule"
 		case otherRule.StringPrefix == otherPath && !strings.HasSuffix(otherPath, "/"): // The longer prefix is compared as a string too.
 			exclusions = append(exclusions, regexp.QuoteMeta(rest))
@@ -138,6 +137,10 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 		obstacle = WholeSegments
 	}
 	return pattern, obstacle
+}
+
+func hasConditions(m gatewayv1.HTTPRouteMatch) bool {
+	return m.Method != nil || len(m.Headers) > 0 || len(m.QueryParams) > 0
 }
 
 func extendsLastSegment(path, prefix string) bool {
