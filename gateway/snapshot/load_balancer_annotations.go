@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"maps"
 	"slices"
 	"strings"
 )
@@ -11,6 +12,19 @@ const (
 	// ClientCertificatePrefix begins the annotations by which LoxiLB asks a Service's clients for a certificate.
 	ClientCertificatePrefix = "loxilb.io/mtls-frontend-"
 )
+
+// ClientCertificateAnnotation returns the first of a Service's annotations by which LoxiLB asks for a certificate, or "".
+func ClientCertificateAnnotation(annotations map[string]string) string {
+	if annotations[ClientCertificatePrefix+"mode"] == "disabled" {
+		return ""
+	}
+	for _, name := range slices.Sorted(maps.Keys(annotations)) {
+		if strings.HasPrefix(name, ClientCertificatePrefix) {
+			return name
+		}
+	}
+	return ""
+}
 
 // ChoosesNetwork reports whether an annotation of another load balancer chooses where a Service's address is reachable.
 func ChoosesNetwork(name, value string) bool {

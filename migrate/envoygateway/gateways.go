@@ -134,6 +134,9 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		c.convertSourceRanges(f, g)
 	}
 	annotations := specs.get(envoyServicePath + "annotations")
+	for _, f := range append(framework.BalancerRestrictionsIn(annotations), framework.BalancerRestrictionsIn(patch)...) {
+		f.FailClosed(framework.BalancerRestrictionAdvice)
+	}
 	internalAnnotations := framework.ReportInternal(annotations)
 	if len(internalAnnotations) > 0 {
 		// Private is stricter than Internal and has a higher value, so max keeps Private if that was set above.

@@ -148,6 +148,7 @@ func (c *Conversion) convertProduct() {
 
 	c.attachRoutes()
 	c.completeInstallations()
+	c.closeForBalancerRestrictions()
 	if !c.product.ReadsSourceRanges {
 		c.convertSourceRanges()
 	}

@@ -40,7 +40,7 @@ func (c *Conversion) reportUnreadHelmOverrides() {
 		release := values.object
 		// Flux: search the text of the post-render patches for words that suggest an access restriction.
 		patches := release.Get("spec.postRenderers")
-		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")
+		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges src-ranges-policy mtls-frontend loadBalancerClass middlewares")
 		if containsAny(report.CompactJSON(patches.value), accessWords) {
 			c.CloseAll(patches, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
 		}
@@ -63,7 +63,8 @@ func (c *Conversion) reportUnreadHelmOverrides() {
 
 // supportedField names the field of the release that the migration does read, and to which the user should move the value.
 func (c *Conversion) reportUnreadChartValue(f Field, name, value, supportedField string) {
-	mayRestrictAccess := hasAnyPrefix(name, c.product.AccessControlValues) || isSourceRanges(name) || chartValueMayHideService(name, value)
+	mayRestrictAccess := hasAnyPrefix(name, c.product.AccessControlValues) || isSourceRanges(name) || chartValueMayHideService(name, value) ||
+		containsAny(name, []string{"src-ranges-policy", "mtls-frontend"})
 	if mayRestrictAccess {
 		c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", supportedField)
 		return

@@ -231,17 +231,29 @@ func (m *migration) setSourceRanges() {
 	if !m.exposure.isLoadBalancer() {
 		return
 	}
+	annotations := m.exposure.service.Annotations
+	if name := snapshot.ClientCertificateAnnotation(annotations); name != "" {
+		m.addFinding(Different, m.exposure.subject(), "it admits only clients with a certificate ("+name+"), which headgate does not check; "+
+			"set auth-tls-secret on its Ingresses before you start headgate")
+	}
 	sourceRanges := m.exposure.service.Spec.LoadBalancerSourceRanges
 	if len(sourceRanges) == 0 {
-		sourceRanges = settings.SplitList(m.exposure.service.Annotations[snapshot.SourceRangesAnnotation])
+		sourceRanges = settings.SplitList(annotations[snapshot.SourceRangesAnnotation])
 	}
-	if foreign.IsOpenAllowlist(sourceRanges) {
+	isDenyList := len(sourceRanges) > 0 && strings.EqualFold(annotations[snapshot.SourceRangesPolicy], "deny")
+	if foreign.IsOpenAllowlist(sourceRanges) && !isDenyList {
 		return
 	}
 	allowed := parseNetworks(sourceRanges)
 	allIPv4 := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 	allIPv6 := netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 	messagePrefix := "it admits only " + strings.Join(sourceRanges, ", ") + " (loadBalancerSourceRanges); "
+	origin := "all networks outside of loadBalancerSourceRanges of "
+	if isDenyList {
+		allowed = slices.Concat(subtractNetworks(allIPv4, allowed), subtractNetworks(allIPv6, allowed))
+		messagePrefix = "it admits only clients outside " + strings.Join(sourceRanges, ", ") + " (" + snapshot.SourceRangesPolicy + "); "
+		origin = "the denied loadBalancerSourceRanges of "
+	}
 	// If the controller trusts a proxy in front, such as a CDN, the ranges are the addresses of that proxy. headgate would compare the ranges
 	// with the client IPs that the proxy reports, and would block everybody.
 	if m.trustsProxy() {
@@ -263,8 +275,7 @@ func (m *migration) setSourceRanges() {
 			blockedCIDRs = append(blockedCIDRs, network.String())
 		}
 	}
-	origin := "all networks outside of loadBalancerSourceRanges of " + m.exposure.subject() + ", and block-cidrs of the ConfigMap"
-	wasSet := m.setKey("block.cidrs", origin, blockedCIDRs...)
+	wasSet := m.setKey("block.cidrs", origin+m.exposure.subject()+", and block-cidrs of the ConfigMap", blockedCIDRs...)
 	if wasSet {
 		m.addFinding(Different, m.exposure.subject(),
 			messagePrefix+"block.cidrs rejects all other HTTP clients with 403, and overrides later changes of block-cidrs; "+

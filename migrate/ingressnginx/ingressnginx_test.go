@@ -359,11 +359,15 @@ func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
 
 // The migration turns the allowed source ranges of the controller's Service into their complement, the blocked networks in block.cidrs. A
 // dual-stack load balancer can be open for IPv4, and restrict IPv6. For example, if it allows only 8000::/1, then ::/1 must be blocked.
-func TestSourceRangesAreKeptIfOnlyIPv4IsOpen(t *testing.T) {
-	for ranges, wantBlocked := range map[string]string{
-		`[0.0.0.0/0]`:             "[]",
-		`[0.0.0.0/0, "::/0"]`:     "[]",
-		`[0.0.0.0/0, "8000::/1"]`: "[::/1]",
+// With Cilium's policy "deny", the ranges themselves are blocked.
+func TestSourceRangesBecomeBlockedNetworks(t *testing.T) {
+	for _, c := range []struct{ policy, ranges, wantBlocked string }{
+		{"allow", `[0.0.0.0/0]`, "[]"},
+		{"allow", `[0.0.0.0/0, "::/0"]`, "[]"},
+		{"allow", `[0.0.0.0/0, "8000::/1"]`, "[::/1]"},
+		{"deny", `[198.51.100.0/24]`, "[198.51.100.0/24]"},
+		{"deny", `[0.0.0.0/0]`, "[0.0.0.0/0]"},
+		{"deny", `[]`, "[]"},
 	} {
 		controller := `
 apiVersion: apps/v1
@@ -373,11 +377,11 @@ spec: {template: {metadata: {labels: {app: nginx}}, spec: {containers: [{name: c
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: nginx}
-spec: {type: LoadBalancer, selector: {app: nginx}, ports: [{port: 80}], loadBalancerSourceRanges: ` + ranges + "}"
+metadata: {name: nginx, annotations: {service.cilium.io/src-ranges-policy: ` + c.policy + `}}
+spec: {type: LoadBalancer, selector: {app: nginx}, ports: [{port: 80}], loadBalancerSourceRanges: ` + c.ranges + "}"
 		result := migrateArchive(t, &txtar.Archive{Files: []txtar.File{{Name: "controller.yaml", Data: []byte(controller)}}})
-		if got := fmt.Sprint(loadGeneratedConfig(t, result).Block.CIDRs); got != wantBlocked {
-			t.Errorf("with the source ranges %s, block.cidrs is %s, want %s", ranges, got, wantBlocked)
+		if got := fmt.Sprint(loadGeneratedConfig(t, result).Block.CIDRs); got != c.wantBlocked {
+			t.Errorf("with the source ranges %s %s, block.cidrs is %s, want %s", c.policy, c.ranges, got, c.wantBlocked)
 		}
 	}
 }

@@ -18,15 +18,9 @@ import (
 // readAllowedClients sets c.IPAllowList. A restriction that cannot be enforced closes the Service.
 func readAllowedClients(c *claim.Claim, lb *snapshot.LoadBalancer) {
 	readSourceRanges(c, lb)
-	if lb.Annotations[snapshot.ClientCertificatePrefix+"mode"] == "disabled" {
-		return
-	}
-	for _, name := range slices.Sorted(maps.Keys(lb.Annotations)) {
-		if strings.HasPrefix(name, snapshot.ClientCertificatePrefix) {
-			closeService(c, annotations.Field(name), problem.Unsupported, "headgate does not check LoxiLB's client certificates; "+
-				"check them in the pods or on a Gateway, and remove the annotations "+snapshot.ClientCertificatePrefix+"*")
-			return
-		}
+	if name := snapshot.ClientCertificateAnnotation(lb.Annotations); name != "" {
+		closeService(c, annotations.Field(name), problem.Unsupported, "headgate does not check LoxiLB's client certificates; "+
+			"check them in the pods or on a Gateway, and remove the annotations "+snapshot.ClientCertificatePrefix+"*")
 	}
 }
 

@@ -1,0 +1,93 @@
+package products
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestARestrictionOfTheLoadBalancerClosesTheRoutes(t *testing.T) {
+	const ingressRoute = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: app},
+  spec: {routes: [{match: 'Host("a.test")', services: [{name: web, port: 80}]}]}}`
+	inputs := []struct{ route, manifests string }{
+		{"IngressRoute shop/app", ingressRoute + `
+---
+{apiVersion: apps/v1, kind: Deployment, metadata: {name: traefik}, spec: {template: {metadata: {labels: {app: traefik}},
+  spec: {containers: [{image: "traefik:v3", args: ["--entrypoints.web.address=:80"]}]}}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: traefik, annotations: {ANNOTATION}},
+  spec: {type: LoadBalancer, selector: {app: traefik}, ports: [{port: 80}], loadBalancerSourceRanges: [192.0.2.0/24]}}`},
+		{"IngressRoute shop/app", ingressRoute + `
+---
+{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: traefik}, spec: {chart: {spec: {chart: traefik}},
+  values: {service: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [192.0.2.0/24]}}}}`},
+		{"Ingress shop/app", `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: app},
+  spec: {ingressClassName: kong, defaultBackend: {service: {name: web, port: {number: 80}}}}}
+---
+{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: kong}, spec: {chart: {spec: {chart: kong}},
+  values: {proxy: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [192.0.2.0/24]}}}}`},
+		{"HTTPRoute shop/app", `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: app},
+  spec: {parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: main},
+  spec: {gatewayClassName: eg, listeners: [{name: http, protocol: HTTP, port: 80}],
+    infrastructure: {parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: main}}}}
+---
+{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: EnvoyProxy, metadata: {name: main},
+  spec: {provider: {kubernetes: {envoyService: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [192.0.2.0/24]}}}}}`},
+	}
+	for _, input := range inputs {
+		for annotation, wantClosed := range map[string]bool{
+			"service.cilium.io/src-ranges-policy: deny":  true,
+			"service.cilium.io/src-ranges-policy: allow": false,
+			"loxilb.io/mtls-frontend-mode: required":     true,
+			"loxilb.io/mtls-frontend-mode: disabled":     false,
+		} {
+			manifests := strings.ReplaceAll(input.manifests, "ANNOTATION", annotation)
+			verdict := convertToText(t, manifests)[input.route]
+			if closed := strings.HasPrefix(verdict, "is closed"); verdict == "" || closed != wantClosed {
+				t.Errorf("the route %s, but closed should be %t:\n%s", verdict, wantClosed, manifests)
+			}
+		}
+	}
+}
+
+// The proxy refuses /a/ beside a stricter rule for exactly /a, unless a rule names /a/ exactly.
+func TestAFolderIsNamedExactlyOrReported(t *testing.T) {
+	const (
+		open      = `services: [{name: web, port: 80}]`
+		notFound  = `directResponsePolicy: {statusCode: 404}`
+		protected = `ipAllowPolicy: [{cidr: 192.0.2.0/24, source: Peer}], ` + open
+		ifHeader  = `{header: {name: x-a, present: true}}`
+	)
+	for _, c := range []struct {
+		root, rival             string
+		wantExact, wantReported bool
+	}{
+		{root: notFound, rival: `conditions: [{regex: "/b.*"}], ` + open, wantExact: true},
+		{root: notFound, rival: `conditions: [{regex: "/.*"}, ` + ifHeader + `], ` + open, wantReported: true},
+		{root: protected, rival: `conditions: [{exact: /a/}, ` + ifHeader + `], ` + open, wantExact: true, wantReported: true},
+		{root: protected, rival: `conditions: [{exact: /a/}], ` + open, wantExact: true},
+		{root: open, rival: `conditions: [{regex: "/.*"}, ` + ifHeader + `], ` + open},
+	} {
+		outputs := convertToText(t, `{apiVersion: projectcontour.io/v1, kind: HTTPProxy, metadata: {name: app},
+  spec: {virtualhost: {fqdn: a.test}, routes: [{conditions: [{prefix: /a/}], `+open+`}, {`+c.root+`}, {`+c.rival+`}]}}`)
+		verdict := outputs["HTTPProxy shop/app"]
+		reported := strings.HasPrefix(verdict, "is different") && strings.Contains(verdict, "requests for /a/ can get 400")
+		if hasExact := strings.Contains(outputs["HTTPRoute shop/app"], exactFolder); hasExact != c.wantExact || reported != c.wantReported {
+			t.Errorf("%+v: the route %s, and becomes %s", c, verdict, outputs["HTTPRoute shop/app"])
+		}
+	}
+}
+
+const exactFolder = `{"type":"Exact","value":"/a/"}`
+
+func TestALookaheadElsewhereIsNoRivalOfAFolder(t *testing.T) {
+	for regex, wantExact := range map[string]bool{"^/docs/(?!old)": true, "^/(?!docs)": false} {
+		outputs := convertToText(t, `{apiVersion: k8s.nginx.org/v1, kind: VirtualServer, metadata: {name: app},
+  spec: {host: a.test, upstreams: [{name: web, service: web, port: 80}], routes: [{path: /a/, action: {pass: web}},
+    {path: =/a, action: {return: {code: 404, body: none}}}, {path: "~ `+regex+`", action: {pass: web}}]}}`)
+		if route := outputs["HTTPRoute shop/app"]; route == "" || strings.Contains(route, exactFolder) != wantExact {
+			t.Errorf("beside %s, the route becomes %s", regex, route)
+		}
+	}
+}
