@@ -17,7 +17,8 @@ func applicationKinds() []Kind {
 			Code: RouteFailing, Severity: Critical, Topic: TopicRoute,
 			Meaning: "In the last half minute, at least 5 requests and 5 % of a route's requests got a status of 500 or above, or were cut off. " +
 				"Or its last 5 requests have all failed for a fault other than `no-endpoints`; that ends with one success, ten minutes after the " +
-				"last failure, or when the host loses a VIP. " +
+				"last failure, or when the host loses a VIP. WebSockets and event streams do not count for that, and a gRPC stream succeeds " +
+				"only when it ends. " +
 				"It is only a warning if the route's own settings reject these requests, for example with a rate limit.",
 			Remedy: "headgate backends SERVICE",
 		},

@@ -41,6 +41,10 @@ function _M.new(deps)
         }
     end
 
+    local function asks_for_stream()
+        return (get("http_upgrade") or "") ~= "" or get("http_accept") == "text/event-stream"
+    end
+
     --- Once a class has MAX_GROUPS groups, all further routes share one overflow group for each reason.
     local function find_group(reason, class_usage)
         local route = deps.label() or ""
@@ -62,6 +66,9 @@ function _M.new(deps)
         local group = find_group(reason, class_usage)
         group.count = group.count + 1
         if class == "fault" then
+            if asks_for_stream() then
+                group.streams = (group.streams or 0) + 1
+            end
             local failed_endpoints = get("headgate_failed_at") or ""
             for endpoint in failed_endpoints:gmatch("%S+") do
                 group.endpoints = group.endpoints or {}

@@ -36,6 +36,15 @@ describe("the report of failures", function()
         assert.is_nil(group.samples)
     end)
 
+    it("counts the faults of WebSockets and event streams", function()
+        local function streams(variables)
+            return reported_groups(variables, function(add) add(502, "connection-refused") end)[1].streams
+        end
+        assert.equal(1, streams({ http_upgrade = "websocket" }))
+        assert.equal(1, streams({ http_accept = "text/event-stream" }))
+        assert.is_nil(streams({ http_accept = "text/html" }))
+    end)
+
     it("limits the groups during a flood of 404s, and still has a sample of a 503", function()
         local variables = {}
         local groups = reported_groups(variables, function(add)

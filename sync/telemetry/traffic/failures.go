@@ -30,6 +30,8 @@ type failureGroup struct {
 	Route  string         `json:"route"`
 	Reason failure.Reason `json:"reason"`
 	Count  uint32         `json:"count"`
+	// Streams is the part of Count that has asked for a WebSocket or an event stream. It is set only for faults.
+	Streams uint32 `json:"streams"`
 	// Endpoints is the set of backend addresses at which the requests failed. It is set only for faults.
 	Endpoints map[string]bool `json:"endpoints"`
 	// Overflow marks a group that sums up the failures that did not fit into the worker's table. Their routes are unknown.

@@ -31,14 +31,16 @@ func (m *Meter) addToStreaks(now time.Time, groups []failureGroup) {
 		if group.class != failure.Fault || group.Reason == failure.NoEndpoints || group.Overflow || ParseLabel(group.Route).Object == "" {
 			continue
 		}
+		// A success counts only when it ends, so a stream whose retry has succeeded would not end the streak.
+		faults := uint64(group.Count - group.Streams)
 		s, known := m.streaks[group.Route]
-		if !known && len(m.streaks) >= maxRemembered {
+		if faults == 0 || !known && len(m.streaks) >= maxRemembered {
 			continue
 		}
 		if m.streaks == nil {
 			m.streaks = map[string]streak{}
 		}
-		m.streaks[group.Route] = streak{s.faults + uint64(group.Count), group.Reason, time.Unix(min(group.Second, now.Unix()), 0).UTC()}
+		m.streaks[group.Route] = streak{s.faults + faults, group.Reason, time.Unix(min(group.Second, now.Unix()), 0).UTC()}
 	}
 }
 

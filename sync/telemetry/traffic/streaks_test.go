@@ -2,6 +2,7 @@ package traffic
 
 import (
 	"encoding/binary"
+	"fmt"
 	"slices"
 	"testing"
 )
@@ -30,6 +31,10 @@ func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 		"four faults":    {reason: "connection-refused", requests: 4},
 		"refusals":       {reason: "maintenance", requests: 9},
 		"scaled to zero": {reason: "no-endpoints", requests: 9},
+		"four faults, and streams": {reason: "connection-refused", requests: 4, then: func(m *Meter, second int) {
+			const line = `{"second":%d,"route":%q,"reason":"connection-refused","count":6,"streams":6}`
+			m.addFailures(atSecond(second+2), decodeFailures(fmt.Appendf(nil, line, atSecond(second+2).Unix(), label)))
+		}},
 		"one success": {reason: "connection-refused", requests: 5, then: func(m *Meter, second int) {
 			m.Add(atSecond(second+2), encodeRecord(second+2, "a.test", 1, 0))
 		}},
