@@ -50,7 +50,9 @@ local BUFFER_WORDS = 10 -- the size of ngx_buf_t
 -- The offset of the flags in ngx_event_pipe_t, which depends on whether nginx is built with thread support.
 local PIPE_FLAGS_OFFSET_WITH_THREADS, PIPE_FLAGS_OFFSET_WITHOUT_THREADS = 16, 13
 local TIMED_OUT = C.HEADGATE_TIMED_OUT
-local PIPE_DONE, PIPE_EOF = 0x10, 0x40 -- nginx's flags upstream_done and upstream_eof
+-- nginx's flags upstream_done and upstream_eof. nginx 1.31.8 has removed a flag before them.
+local PIPE_DONE = ngx.config.nginx_version >= 1031008 and 0x08 or 0x10
+local PIPE_EOF = PIPE_DONE * 4
 local SMALLEST_POINTER = 0x10000 -- a smaller value cannot be an address
 -- The length of a response that ends when the endpoint closes the connection.
 local UNTIL_CLOSED = -1
