@@ -107,8 +107,8 @@ func TestMigrateFromACluster(t *testing.T) {
 	limitedKubeconfig, outDir := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), t.TempDir()
 	report, err := runMigrate(outDir, "--kubeconfig", cluster.KubeconfigPath, "--set", "kubeconfig="+limitedKubeconfig)
 	product.Must(t, err)
-	if len(report.Findings) > 0 {
-		t.Errorf("got the findings %v, want none", report.Findings)
+	if f := report.Findings; len(f) != 1 || f[0].Subject != "load balancing" || f[0].Level != ingressnginx.Alike {
+		t.Errorf("got the findings %v, want only the note on the default balancer", f)
 	}
 	wantIngresses := []ingressnginx.Ingress{
 		{Namespace: "shop", Name: "admin", Hosts: []string{"admin.test"}, Verdict: ingressnginx.Alike},
