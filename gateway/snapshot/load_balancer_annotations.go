@@ -13,6 +13,13 @@ const (
 	ClientCertificatePrefix = "loxilb.io/mtls-frontend-"
 )
 
+// DeniesSourceRanges reports whether a Service's annotations make its source ranges a deny list. isKnown is false for a policy other than
+// allow and deny.
+func DeniesSourceRanges(annotations map[string]string) (denies, isKnown bool) {
+	policy := strings.ToLower(annotations[SourceRangesPolicy])
+	return policy == "deny", slices.Contains([]string{"", "allow", "deny"}, policy)
+}
+
 // ClientCertificateAnnotation returns the first of a Service's annotations by which LoxiLB asks for a certificate, or "".
 func ClientCertificateAnnotation(annotations map[string]string) string {
 	if annotations[ClientCertificatePrefix+"mode"] == "disabled" {

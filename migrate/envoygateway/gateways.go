@@ -130,11 +130,13 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	if patch.Get("value.spec.loadBalancerSourceRanges").Exists() || isJSONPatch {
 		patch.FailClosed("this patch may restrict access; set loadBalancerSourceRanges in envoyService instead")
 	}
-	if f := specs.get(envoyServicePath + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
-		c.convertSourceRanges(f, g)
+	ranges := specs.get(envoyServicePath + "loadBalancerSourceRanges")
+	hasRanges := len(ranges.Items()) > 0
+	if hasRanges {
+		c.convertSourceRanges(ranges, g)
 	}
 	annotations := specs.get(envoyServicePath + "annotations")
-	for _, f := range append(framework.BalancerRestrictionsIn(annotations), framework.BalancerRestrictionsIn(patch)...) {
+	for _, f := range append(framework.BalancerRestrictionsIn(annotations, hasRanges), framework.BalancerRestrictionsIn(patch, hasRanges)...) {
 		f.FailClosed(framework.BalancerRestrictionAdvice)
 	}
 	internalAnnotations := framework.ReportInternal(annotations)

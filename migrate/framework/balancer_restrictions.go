@@ -2,8 +2,8 @@ package framework
 
 import (
 	"maps"
+	"path"
 	"slices"
-	"strings"
 
 	"headgate/gateway/snapshot"
 )
@@ -13,14 +13,15 @@ const BalancerRestrictionAdvice = "this annotation makes the load balancer refus
 	"enforce that in a policy or a firewall, remove the annotation and any source ranges from the input, and convert again"
 
 // BalancerRestrictionsIn searches a Service or a chart's values recursively for the annotations by which Cilium turns source ranges into
-// a deny list, and LoxiLB asks for client certificates.
-func BalancerRestrictionsIn(f Field) (all []Field) {
+// a deny list, and LoxiLB asks for client certificates. Cilium's annotation counts only if the load balancer has source ranges.
+func BalancerRestrictionsIn(f Field, hasRanges bool) (all []Field) {
 	texts := map[string]string{}
 	for _, name := range f.Keys() {
 		texts[name] = f.Key(name).peekText()
-		all = append(all, BalancerRestrictionsIn(f.Key(name))...)
+		all = append(all, BalancerRestrictionsIn(f.Key(name), hasRanges)...)
 	}
-	if policy := texts[snapshot.SourceRangesPolicy]; policy != "" && !strings.EqualFold(policy, "allow") {
+	// An unknown policy may be a placeholder that becomes deny.
+	if denies, isKnown := snapshot.DeniesSourceRanges(texts); hasRanges && (denies || !isKnown) {
 		all = append(all, f.Key(snapshot.SourceRangesPolicy))
 	}
 	if name := snapshot.ClientCertificateAnnotation(texts); name != "" {
@@ -29,25 +30,20 @@ func BalancerRestrictionsIn(f Field) (all []Field) {
 	return all
 }
 
+// mentionsBalancerRestriction ignores the annotations' domains, because Helm's overrides escape the dots in them.
+func mentionsBalancerRestriction(text string) bool {
+	return containsAny(text, []string{path.Base(snapshot.SourceRangesPolicy), path.Base(snapshot.ClientCertificatePrefix)})
+}
+
 // closeForBalancerRestrictions closes all routes, because a deny list that became an allow list would admit exactly the banned clients.
 func (c *Conversion) closeForBalancerRestrictions() {
-	var services []*Object
-	for _, workload := range c.Workloads() {
-		services = append(services, c.servicesOf(workload)...)
-	}
-	for _, release := range slices.Sorted(maps.Keys(c.replacementServices)) {
-		services = append(services, c.replacementServices[release]...)
-	}
-	var places []Field
-	for _, s := range services {
-		places = append(places, s.Get("metadata.annotations"))
-	}
-	if !c.RunsInCluster() { // A live cluster has the rendered Services.
-		places = append(places, c.Values()...)
-	}
-	for _, place := range places {
-		for _, f := range BalancerRestrictionsIn(place) {
-			c.CloseAll(f, BalancerRestrictionAdvice)
+	balancers := c.balancers()
+	for _, name := range slices.Sorted(maps.Keys(balancers)) {
+		hasRanges := len(allSourceRangesIn(balancers[name]...)) > 0
+		for _, description := range balancers[name] {
+			for _, f := range BalancerRestrictionsIn(description, hasRanges) {
+				c.CloseAll(f, BalancerRestrictionAdvice)
+			}
 		}
 	}
 }

@@ -40,8 +40,8 @@ func (c *Conversion) reportUnreadHelmOverrides() {
 		release := values.object
 		// Flux: search the text of the post-render patches for words that suggest an access restriction.
 		patches := release.Get("spec.postRenderers")
-		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges src-ranges-policy mtls-frontend loadBalancerClass middlewares")
-		if containsAny(report.CompactJSON(patches.value), accessWords) {
+		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")
+		if text := report.CompactJSON(patches.value); containsAny(text, accessWords) || mentionsBalancerRestriction(text) {
 			c.CloseAll(patches, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
 		}
 		// k3s: spec.set overrides single values.
@@ -64,7 +64,7 @@ func (c *Conversion) reportUnreadHelmOverrides() {
 // supportedField names the field of the release that the migration does read, and to which the user should move the value.
 func (c *Conversion) reportUnreadChartValue(f Field, name, value, supportedField string) {
 	mayRestrictAccess := hasAnyPrefix(name, c.product.AccessControlValues) || isSourceRanges(name) || chartValueMayHideService(name, value) ||
-		containsAny(name, []string{"src-ranges-policy", "mtls-frontend"})
+		mentionsBalancerRestriction(name)
 	if mayRestrictAccess {
 		c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", supportedField)
 		return
@@ -75,20 +75,23 @@ func (c *Conversion) reportUnreadChartValue(f Field, name, value, supportedField
 	f.Differs("this value is not read; write it into %s, and convert again", supportedField)
 }
 
-// SourceRangesIn searches a Service or a chart's values recursively for lists of loadBalancerSourceRanges. It skips lists that allow
-// everyone.
-func SourceRangesIn(f Field) (all []Field) {
-	for _, name := range f.Keys() {
-		part := f.Key(name)
-		if !isSourceRanges(name) {
-			all = append(all, SourceRangesIn(part)...)
-			continue
-		}
-		if !foreign.IsOpenAllowlist(NetworksOf(part)) {
-			all = append(all, part)
+// allSourceRangesIn searches Services or charts' values recursively for lists of loadBalancerSourceRanges that are not empty.
+func allSourceRangesIn(descriptions ...Field) (all []Field) {
+	for _, f := range descriptions {
+		for _, name := range f.Keys() {
+			if part := f.Key(name); !isSourceRanges(name) {
+				all = append(all, allSourceRangesIn(part)...)
+			} else if len(NetworksOf(part)) > 0 {
+				all = append(all, part)
+			}
 		}
 	}
 	return all
+}
+
+// SourceRangesIn returns the lists of loadBalancerSourceRanges in Services or charts' values, except those that allow everyone.
+func SourceRangesIn(descriptions ...Field) []Field {
+	return slices.DeleteFunc(allSourceRangesIn(descriptions...), func(f Field) bool { return foreign.IsOpenAllowlist(NetworksOf(f)) })
 }
 
 // NetworksOf returns the sorted IP ranges in a list or a comma-separated string.
@@ -100,37 +103,33 @@ func NetworksOf(f Field) []string {
 	return slices.Sorted(slices.Values(networks))
 }
 
-// sourceRangesByBalancer returns the source ranges of each load balancer of the product, by the name of its Service or Helm release.
-// An entry without ranges stands for a load balancer that is open to everyone.
-func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
-	rangesByBalancer := map[string][]Field{}
+// balancers returns the Service or the Helm values that describe each load balancer of the product, by the name of that Service or release.
+// An entry without a description stands for a load balancer that is open to everyone.
+func (c *Conversion) balancers() map[string][]Field {
+	descriptions := map[string][]Field{}
 	for _, workload := range c.Workloads() {
 		for _, s := range c.servicesOf(workload) {
 			if s.Get("spec.type").peekText() == "LoadBalancer" {
-				rangesByBalancer[s.String()] = SourceRangesIn(s.Field)
+				descriptions[s.String()] = []Field{s.Field}
 			}
 		}
 	}
 	if c.RunsInCluster() { // A live cluster has the rendered Services, so the chart's values add nothing.
-		return rangesByBalancer
+		return descriptions
 	}
 	for _, values := range c.Values() {
 		// The key omits the kind, because k3s describes one release with both a HelmChart and a HelmChartConfig.
 		releaseKey := values.object.Namespace + "/" + values.object.Name
-		rangesByBalancer[releaseKey] = append(rangesByBalancer[releaseKey], SourceRangesIn(values)...)
+		descriptions[releaseKey] = append(descriptions[releaseKey], values)
 		// A user may make the chart's Service private, and write a public Service by hand instead. That replacement is then the load balancer.
 		for _, s := range c.replacementServices[releaseKey] {
-			rangesByBalancer[s.String()] = SourceRangesIn(s.Field)
-			// Drop the release's own entry if it has no ranges. It would look like a second load balancer that is open to everyone.
-			if len(rangesByBalancer[releaseKey]) == 0 {
-				delete(rangesByBalancer, releaseKey)
-			}
+			descriptions[s.String()] = []Field{s.Field}
 		}
 		if len(values.Get("service.additionalServices").Keys()) > 0 {
-			rangesByBalancer["additional"] = nil // The chart creates further Services. Assume that one of them is open to everyone.
+			descriptions["additional"] = nil // The chart creates further Services. Assume that one of them is open to everyone.
 		}
 	}
-	return rangesByBalancer
+	return descriptions
 }
 
 // convertSourceRanges turns the loadBalancerSourceRanges of the old gateway into an IP allow-list on all Gateways.
@@ -142,9 +141,11 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 func (c *Conversion) convertSourceRanges() {
 	var lists []Field
 	anyUnrestricted := false
-	for _, ranges := range c.sourceRangesByBalancer() {
+	for name, descriptions := range c.balancers() {
+		ranges := SourceRangesIn(descriptions...)
 		lists = append(lists, ranges...)
-		if len(ranges) == 0 {
+		// A release whose Service is replaced has no load balancer of its own.
+		if len(ranges) == 0 && len(c.replacementServices[name]) == 0 {
 			anyUnrestricted = true
 		}
 	}

@@ -240,7 +240,14 @@ func (m *migration) setSourceRanges() {
 	if len(sourceRanges) == 0 {
 		sourceRanges = settings.SplitList(annotations[snapshot.SourceRangesAnnotation])
 	}
-	isDenyList := len(sourceRanges) > 0 && strings.EqualFold(annotations[snapshot.SourceRangesPolicy], "deny")
+	if len(sourceRanges) == 0 {
+		return
+	}
+	isDenyList, isKnown := snapshot.DeniesSourceRanges(annotations)
+	if !isKnown {
+		m.addFinding(Different, m.exposure.subject(), "its "+snapshot.SourceRangesPolicy+" is neither allow nor deny, so its source ranges "+
+			"are read as an allow list, as in Cilium; if they are a deny list, write deny, and migrate again")
+	}
 	if foreign.IsOpenAllowlist(sourceRanges) && !isDenyList {
 		return
 	}

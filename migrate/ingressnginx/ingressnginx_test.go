@@ -368,8 +368,36 @@ func TestSourceRangesBecomeBlockedNetworks(t *testing.T) {
 		{"deny", `[198.51.100.0/24]`, "[198.51.100.0/24]"},
 		{"deny", `[0.0.0.0/0]`, "[0.0.0.0/0]"},
 		{"deny", `[]`, "[]"},
+		{"unknown", `[0.0.0.0/0, "8000::/1"]`, "[::/1]"},
 	} {
-		controller := `
+		result := migrateBehindLoadBalancer(t, "service.cilium.io/src-ranges-policy: "+c.policy, c.ranges)
+		if got := fmt.Sprint(loadGeneratedConfig(t, result).Block.CIDRs); got != c.wantBlocked {
+			t.Errorf("with the source ranges %s %s, block.cidrs is %s, want %s", c.policy, c.ranges, got, c.wantBlocked)
+		}
+	}
+}
+
+func TestRestrictionsThatAreNotCarriedOverAreReported(t *testing.T) {
+	for _, c := range []struct {
+		annotation, words string
+		wantReported      bool
+	}{
+		{"loxilb.io/mtls-frontend-mode: required", "only clients with a certificate", true},
+		{"loxilb.io/mtls-frontend-mode: disabled", "only clients with a certificate", false},
+		{"service.cilium.io/src-ranges-policy: '${POLICY}'", "neither allow nor deny", true},
+		{"service.cilium.io/src-ranges-policy: Deny", "neither allow nor deny", false},
+	} {
+		findings := migrateBehindLoadBalancer(t, c.annotation, "[192.0.2.0/24]").Findings
+		reported := slices.ContainsFunc(findings, func(f Finding) bool { return f.Level == Different && strings.Contains(f.Message, c.words) })
+		if reported != c.wantReported {
+			t.Errorf("with %s, the findings are %v", c.annotation, findings)
+		}
+	}
+}
+
+func migrateBehindLoadBalancer(t *testing.T, annotation, sourceRanges string) *Report {
+	t.Helper()
+	controller := `
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: nginx}
@@ -377,13 +405,9 @@ spec: {template: {metadata: {labels: {app: nginx}}, spec: {containers: [{name: c
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: nginx, annotations: {service.cilium.io/src-ranges-policy: ` + c.policy + `}}
-spec: {type: LoadBalancer, selector: {app: nginx}, ports: [{port: 80}], loadBalancerSourceRanges: ` + c.ranges + "}"
-		result := migrateArchive(t, &txtar.Archive{Files: []txtar.File{{Name: "controller.yaml", Data: []byte(controller)}}})
-		if got := fmt.Sprint(loadGeneratedConfig(t, result).Block.CIDRs); got != c.wantBlocked {
-			t.Errorf("with the source ranges %s %s, block.cidrs is %s, want %s", c.policy, c.ranges, got, c.wantBlocked)
-		}
-	}
+metadata: {name: nginx, annotations: {` + annotation + `}}
+spec: {type: LoadBalancer, selector: {app: nginx}, ports: [{port: 80}], loadBalancerSourceRanges: ` + sourceRanges + "}"
+	return migrateArchive(t, &txtar.Archive{Files: []txtar.File{{Name: "controller.yaml", Data: []byte(controller)}}})
 }
 
 func TestSubtractNetworksReturnsTheComplement(t *testing.T) {

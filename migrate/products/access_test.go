@@ -5,9 +5,10 @@ import (
 	"testing"
 )
 
-func TestARestrictionOfTheLoadBalancerClosesTheRoutes(t *testing.T) {
-	const ingressRoute = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: app},
+const ingressRoute = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: app},
   spec: {routes: [{match: 'Host("a.test")', services: [{name: web, port: 80}]}]}}`
+
+func TestARestrictionOfTheLoadBalancerClosesTheRoutes(t *testing.T) {
 	inputs := []struct{ route, manifests string }{
 		{"IngressRoute shop/app", ingressRoute + `
 ---
@@ -15,16 +16,16 @@ func TestARestrictionOfTheLoadBalancerClosesTheRoutes(t *testing.T) {
   spec: {containers: [{image: "traefik:v3", args: ["--entrypoints.web.address=:80"]}]}}}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: traefik, annotations: {ANNOTATION}},
-  spec: {type: LoadBalancer, selector: {app: traefik}, ports: [{port: 80}], loadBalancerSourceRanges: [192.0.2.0/24]}}`},
+  spec: {type: LoadBalancer, selector: {app: traefik}, ports: [{port: 80}], loadBalancerSourceRanges: [RANGES]}}`},
 		{"IngressRoute shop/app", ingressRoute + `
 ---
 {apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: traefik}, spec: {chart: {spec: {chart: traefik}},
-  values: {service: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [192.0.2.0/24]}}}}`},
+  values: {service: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [RANGES]}}}}`},
 		{"Ingress shop/app", `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: app},
   spec: {ingressClassName: kong, defaultBackend: {service: {name: web, port: {number: 80}}}}}
 ---
 {apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: kong}, spec: {chart: {spec: {chart: kong}},
-  values: {proxy: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [192.0.2.0/24]}}}}`},
+  values: {proxy: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [RANGES]}}}}`},
 		{"HTTPRoute shop/app", `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: app},
   spec: {parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]}}
 ---
@@ -33,20 +34,54 @@ func TestARestrictionOfTheLoadBalancerClosesTheRoutes(t *testing.T) {
     infrastructure: {parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: main}}}}
 ---
 {apiVersion: gateway.envoyproxy.io/v1alpha1, kind: EnvoyProxy, metadata: {name: main},
-  spec: {provider: {kubernetes: {envoyService: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [192.0.2.0/24]}}}}}`},
+  spec: {provider: {kubernetes: {envoyService: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [RANGES]}}}}}`},
 	}
 	for _, input := range inputs {
-		for annotation, wantClosed := range map[string]bool{
-			"service.cilium.io/src-ranges-policy: deny":  true,
-			"service.cilium.io/src-ranges-policy: allow": false,
-			"loxilb.io/mtls-frontend-mode: required":     true,
-			"loxilb.io/mtls-frontend-mode: disabled":     false,
+		for _, c := range []struct {
+			annotation, ranges string
+			wantClosed         bool
+		}{
+			{"service.cilium.io/src-ranges-policy: deny", "192.0.2.0/24", true},
+			{"service.cilium.io/src-ranges-policy: deny", "0.0.0.0/0", true},
+			{"service.cilium.io/src-ranges-policy: deny", "", false},
+			{"service.cilium.io/src-ranges-policy: '${POLICY}'", "192.0.2.0/24", true},
+			{"service.cilium.io/src-ranges-policy: allow", "192.0.2.0/24", false},
+			{"loxilb.io/mtls-frontend-mode: required", "", true},
+			{"loxilb.io/mtls-frontend-mode: disabled", "192.0.2.0/24", false},
 		} {
-			manifests := strings.ReplaceAll(input.manifests, "ANNOTATION", annotation)
+			manifests := strings.NewReplacer("ANNOTATION", c.annotation, "RANGES", c.ranges).Replace(input.manifests)
 			verdict := convertToText(t, manifests)[input.route]
-			if closed := strings.HasPrefix(verdict, "is closed"); verdict == "" || closed != wantClosed {
-				t.Errorf("the route %s, but closed should be %t:\n%s", verdict, wantClosed, manifests)
+			if closed := strings.HasPrefix(verdict, "is closed"); verdict == "" || closed != c.wantClosed {
+				t.Errorf("the route %s, but closed should be %t:\n%s", verdict, c.wantClosed, manifests)
 			}
+		}
+	}
+}
+
+func TestARestrictionCountsForItsOwnLoadBalancer(t *testing.T) {
+	const traefik = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: traefik}, spec: {template: {metadata: {labels: {app: traefik}},
+  spec: {containers: [{image: "traefik:v3", args: ["--entrypoints.web.address=:80"]}]}}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: traefik}, spec: {type: LoadBalancer, selector: {app: traefik}, ports: [{port: 80}]}}`
+	for _, c := range []struct {
+		name, manifests string
+		wantClosed      bool
+	}{
+		{"no load balancer reads the annotations of a ClusterIP Service", traefik + `
+---
+{apiVersion: v1, kind: Service, metadata: {name: metrics, annotations: {loxilb.io/mtls-frontend-mode: required}},
+  spec: {selector: {app: traefik}, ports: [{port: 9100}]}}`, false},
+		{"k3s merges the values of two objects", `{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: traefik},
+  spec: {chart: traefik, valuesContent: "service: {loadBalancerSourceRanges: [192.0.2.0/24]}"}}
+---
+{apiVersion: helm.cattle.io/v1, kind: HelmChartConfig, metadata: {name: traefik},
+  spec: {valuesContent: "service: {annotations: {service.cilium.io/src-ranges-policy: deny}}"}}`, true},
+		{"Helm's overrides are not read", `{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: traefik},
+  spec: {chart: traefik, set: {'service.annotations.loxilb\.io/mtls-frontend-mode': required}}}`, true},
+	} {
+		verdict := convertToText(t, ingressRoute+"\n---\n"+c.manifests)["IngressRoute shop/app"]
+		if closed := strings.HasPrefix(verdict, "is closed"); verdict == "" || closed != c.wantClosed {
+			t.Errorf("%s, but the route %s", c.name, verdict)
 		}
 	}
 }

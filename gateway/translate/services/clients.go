@@ -40,14 +40,17 @@ func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
 		return
 	}
 	ranges, mistake := parseRanges(texts)
-	switch policy := lb.Annotations[snapshot.SourceRangesPolicy]; strings.ToLower(policy) {
-	case "", "allow":
+	switch denies, isKnown := snapshot.DeniesSourceRanges(lb.Annotations); {
+	case !isKnown:
+		closeService(c, annotations.Field(snapshot.SourceRangesPolicy), problem.InvalidSourceRange,
+			problem.Quote(lb.Annotations[snapshot.SourceRangesPolicy])+" is not known; write allow or deny")
+	case !denies:
 		c.IPAllowList = model.NewIPAllowList(ranges, nil)
 		if mistake != "" {
 			c.Problems = append(c.Problems,
 				c.Problem(field, problem.InvalidSourceRange, mistake+"; until then only clients in the valid ranges may connect"))
 		}
-	case "deny":
+	default:
 		c.IPAllowList = model.NewIPAllowList(nil, ranges)
 		// The kernel's rules list the admitted ranges, and each denied one splits those further.
 		if admitted := len(c.IPAllowList.Prefixes()); mistake == "" && admitted > forward.MaxSources {
@@ -57,9 +60,6 @@ func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
 		if mistake != "" {
 			closeService(c, field, problem.InvalidSourceRange, mistake)
 		}
-	default:
-		closeService(c, annotations.Field(snapshot.SourceRangesPolicy), problem.InvalidSourceRange,
-			problem.Quote(policy)+" is not known; write allow or deny")
 	}
 }
 
