@@ -59,9 +59,18 @@ var (
 
 // regexMayMatch errs towards true. A lookaround becomes an optional group, which matches wherever it does.
 func regexMayMatch(pattern, path string) bool {
-	pattern = regexLookaround.ReplaceAllString(regexComment.ReplaceAllString(pattern, ""), "(?:|")
-	matches, err := regexp.MatchString("^(?:"+pattern+")$", path)
+	matches, err := matchWholePath(regexLookaround.ReplaceAllString(pattern, "(?:|"), path)
 	return matches || err != nil
+}
+
+// regexSurelyMatches errs towards false, because a pattern with a lookaround does not compile.
+func regexSurelyMatches(pattern, path string) bool {
+	matches, err := matchWholePath(pattern, path)
+	return matches && err == nil
+}
+
+func matchWholePath(pattern, path string) (bool, error) {
+	return regexp.MatchString("^(?:"+regexComment.ReplaceAllString(pattern, "")+")$", path)
 }
 
 // folderNeighbors describes the other rules around the folder /a/.
@@ -85,7 +94,8 @@ func (c *Conversion) neighborsOfFolder(r *Route, rule *Rule) (n folderNeighbors)
 		case kind == gatewayv1.PathMatchExact && path == bare+"/":
 			n.hasRival, n.isTaken = true, n.isTaken || !hasConditions(m)
 		case kind == gatewayv1.PathMatchRegularExpression && regexMayMatch(path, bare+"/"):
-			n.hasRival, n.isTaken = true, n.isTaken || !hasConditions(m) && otherRoute.ruleRestrictsAccess(other)
+			n.hasRival = true
+			n.isTaken = n.isTaken || !hasConditions(m) && otherRoute.ruleRestrictsAccess(other) && regexSurelyMatches(path, bare+"/")
 		case kind == gatewayv1.PathMatchPathPrefix && strings.TrimSuffix(path, "/") == bare && other.StringPrefix != rule.StringPrefix:
 			n.hasRival = true
 		}

@@ -126,3 +126,18 @@ func TestALookaheadElsewhereIsNoRivalOfAFolder(t *testing.T) {
 		}
 	}
 }
+
+func TestAProtectedRegexThatMayExcludeAFolderDoesNotHideItsFinding(t *testing.T) {
+	for regex, wantReported := range map[string]bool{"^/(?!a/)": true, "^/a.": false} {
+		verdict := convertToText(t, `{apiVersion: k8s.nginx.org/v1, kind: Policy, metadata: {name: staff},
+  spec: {accessControl: {allow: [192.0.2.0/24]}}}
+---
+{apiVersion: k8s.nginx.org/v1, kind: VirtualServer, metadata: {name: app},
+  spec: {host: a.test, upstreams: [{name: web, service: web, port: 80}], routes: [{path: /a/, action: {pass: web}},
+    {path: =/a, action: {return: {code: 404, body: none}}},
+    {path: "~ `+regex+`", policies: [{name: staff}], action: {pass: web}}]}}`)["VirtualServer shop/app"]
+		if verdict == "" || strings.Contains(verdict, "requests for /a/ can get 400") != wantReported {
+			t.Errorf("beside %s, the route %s", regex, verdict)
+		}
+	}
+}
