@@ -138,6 +138,7 @@ var policyExtras = features{
 	cacheFeature, setPath,
 	{name: "respond", block: "respond: {status: 203, body: private}", mayRespond: true},
 	{name: "breaker", block: "breaker: {minRequests: 1000}", often: true},
+	{name: "concurrent limit", block: "limits: [{concurrent: 1000}]", often: true},
 	{name: "compress", block: "compress: true", often: true},
 	{name: "proxy", block: "proxy: {idleTimeout: 5m}", often: true},
 	{name: "pages", block: "pages: {configMap: pages}", often: true},
