@@ -108,10 +108,18 @@ func withoutAddress(o *framework.Manifest) framework.Map {
 	}
 	bare := *o
 	bare.Annotations = maps.Clone(o.Annotations)
-	maps.DeleteFunc(bare.Annotations, func(name, _ string) bool { return name == framework.PoolAnnotation || framework.AsksForAddress(name) })
+	choosesAddress := func(name string) bool { return name == framework.PoolAnnotation || framework.AsksForAddress(name) }
+	maps.DeleteFunc(bare.Annotations, func(name, _ string) bool { return choosesAddress(name) })
 	manifest := bare.Map()
 	spec, _ := manifest["spec"].(framework.Map)
 	delete(spec, "addresses")
+	infrastructure, _ := spec["infrastructure"].(framework.Map)
 	delete(spec, "infrastructure")
+	// The other annotations stay, because one that restricts access closes the Gateway.
+	annotations, _ := infrastructure["annotations"].(framework.Map)
+	maps.DeleteFunc(annotations, func(name string, _ any) bool { return choosesAddress(name) })
+	if len(annotations) > 0 {
+		spec["infrastructure"] = framework.Map{"annotations": annotations}
+	}
 	return manifest
 }

@@ -136,18 +136,28 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		c.convertSourceRanges(ranges, g)
 	}
 	annotations := specs.get(envoyServicePath + "annotations")
-	for _, f := range append(framework.BalancerRestrictionsIn(annotations, hasRanges), framework.BalancerRestrictionsIn(patch, hasRanges)...) {
-		f.FailClosed(framework.BalancerRestrictionAdvice)
-	}
-	internalAnnotations := framework.ReportInternal(annotations)
-	if len(internalAnnotations) > 0 {
-		// Private is stricter than Internal and has a higher value, so max keeps Private if that was set above.
-		c.installations[g].Exposure = max(c.installations[g].Exposure, framework.Internal)
+	for _, place := range []framework.Field{annotations, patch.Get("value.metadata.annotations")} {
+		c.readRestrictingAnnotations(g, place, hasRanges)
 	}
 	loadBalancerIP := specs.get(envoyServicePath + "loadBalancerIP").Text()
 	annotatedIPs := convertServiceAnnotations(g, annotations)
 	if len(g.Spec.Addresses) == 0 {
 		addGatewayAddresses(g, loadBalancerIP+","+annotatedIPs)
+	}
+}
+
+func (c conversion) readRestrictingAnnotations(g *framework.Gateway, annotations framework.Field, hasRanges bool) {
+	for _, f := range framework.BalancerRestrictionsIn(annotations, hasRanges) {
+		f.FailClosed(framework.BalancerRestrictionAdvice)
+	}
+	for _, name := range annotations.Keys() {
+		if strings.HasSuffix(name, "source-ranges") {
+			annotations.Key(name).FailClosed("this setting restricts access; set loadBalancerSourceRanges in envoyService instead")
+		}
+	}
+	if len(framework.ReportInternal(annotations)) > 0 {
+		// Private is stricter than Internal and has a higher value, so max keeps it.
+		c.installations[g].Exposure = max(c.installations[g].Exposure, framework.Internal)
 	}
 }
 
@@ -171,8 +181,6 @@ func addGatewayAddresses(g *framework.Gateway, list string) {
 func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field) (addresses string) {
 	for _, name := range annotations.Keys() {
 		switch f := annotations.Key(name); {
-		case strings.HasSuffix(name, "source-ranges"):
-			f.FailClosed("this setting restricts access; set loadBalancerSourceRanges in envoyService instead")
 		case framework.AsksForAddress(name):
 			addresses += "," + f.Text()
 		case strings.HasPrefix(name, "external-dns"):

@@ -47,3 +47,13 @@ func (c *Conversion) closeForBalancerRestrictions() {
 		}
 	}
 }
+
+// checkInfrastructure reports the restrictions among the annotations that a Gateway passes on to its Service.
+func checkInfrastructure(g *Gateway) {
+	const mayHaveRanges = true // They are in the product's own parameters.
+	annotations := g.Source.Get("spec.infrastructure.annotations")
+	for _, f := range BalancerRestrictionsIn(annotations, mayHaveRanges) {
+		f.FailClosed(BalancerRestrictionAdvice)
+	}
+	ReportInternal(annotations)
+}

@@ -30,6 +30,8 @@ type Conversion struct {
 	// replacementServices maps a Helm release ("namespace/name") to the hand-written Services that expose its proxy. It is needed only for
 	// releases whose own Service is private.
 	replacementServices map[string][]*Object
+	// proxies are the workloads that carry the traffic. They can differ from Workloads, as Kong's proxy and controller may run apart.
+	proxies []*Object
 	// affectsAllRoutes lists the installation-wide settings that could not be converted. Their findings, which are the report's messages
 	// about them, apply to every route.
 	affectsAllRoutes []Field

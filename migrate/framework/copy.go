@@ -50,6 +50,7 @@ func (c *Conversion) copyGatewayAPI() {
 			servedSpec(o).Decode(&g.Spec)
 			dropCoreGroup(g.Spec.Listeners)
 			c.closeForParameters(g)
+			checkInfrastructure(g)
 			c.gateways = append(c.gateways, g)
 		}
 	}

@@ -54,6 +54,7 @@ func isPrivateService(s *Object) bool { return IsPrivate(s.Key("spec"), "Cluster
 // closed. It returns the Services through which the proxy is reached from outside the cluster. If there are none, it returns all Services
 // of the proxy.
 func (c *Conversion) ReadExposure(proxy *Object) []*Object {
+	c.proxies = append(c.proxies, proxy)
 	services := c.servicesOf(proxy)
 	if exposure, evidence := ExposureOf(services, proxy.Get("spec.template")); exposure == Private {
 		c.closePrivate(proxy, evidence)

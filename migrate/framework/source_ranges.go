@@ -107,7 +107,7 @@ func NetworksOf(f Field) []string {
 // An entry without a description stands for a load balancer that is open to everyone.
 func (c *Conversion) balancers() map[string][]Field {
 	descriptions := map[string][]Field{}
-	for _, workload := range c.Workloads() {
+	for _, workload := range slices.Concat(c.Workloads(), c.proxies) {
 		for _, s := range c.servicesOf(workload) {
 			if s.Get("spec.type").peekText() == "LoadBalancer" {
 				descriptions[s.String()] = []Field{s.Field}

@@ -1,12 +1,63 @@
 package products
 
 import (
+	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"headgate/migrate/convert"
+	"headgate/migrate/framework"
+	"headgate/migrate/gitops"
+	"headgate/migrate/report"
 )
 
 const ingressRoute = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: app},
   spec: {routes: [{match: 'Host("a.test")', services: [{name: web, port: 80}]}]}}`
+
+const kongIngress = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: app},
+  spec: {ingressClassName: kong, defaultBackend: {service: {name: web, port: {number: 80}}}}}`
+
+// behindEnvoyGateway returns an HTTPRoute whose Gateway has these infrastructure annotations, and these settings for its Service.
+func behindEnvoyGateway(annotations, envoyService string) string {
+	return `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: app, namespace: shop},
+  spec: {parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: main, namespace: shop},
+  spec: {gatewayClassName: eg, listeners: [{name: http, protocol: HTTP, port: 80}],
+    infrastructure: {annotations: {` + annotations + `}, parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: main}}}}
+---
+{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: EnvoyProxy, metadata: {name: main, namespace: shop},
+  spec: {provider: {kubernetes: {envoyService: {` + envoyService + `}}}}}`
+}
+
+func TestEveryPlaceOfAServiceAnnotationOfEnvoyGatewayIsRead(t *testing.T) {
+	const ranges = "loadBalancerSourceRanges: [192.0.2.0/24], "
+	for annotation, want := range map[string][]report.Level{
+		"service.cilium.io/src-ranges-policy: deny":                               {report.Closed},
+		"loxilb.io/mtls-frontend-mode: required":                                  {report.Closed},
+		"service.beta.kubernetes.io/load-balancer-source-ranges: 198.51.100.0/24": {report.Closed, report.NotServed},
+		"service.beta.kubernetes.io/aws-load-balancer-scheme: internal":           {report.Different},
+		"metallb.io/address-pool: public":                                         {report.Alike, report.Different},
+		"example.test/team: shop":                                                 {report.Alike},
+	} {
+		for _, manifests := range []string{
+			behindEnvoyGateway(annotation, ranges),
+			behindEnvoyGateway("", ranges+"annotations: {"+annotation+"}"),
+			behindEnvoyGateway("", ranges+"patch: {value: {metadata: {annotations: {"+annotation+"}}}}"),
+		} {
+			files, input := &gitops.Files{}, framework.NewInput(All())
+			files.Add("in.yaml", []byte(manifests))
+			result, err := convert.Run(t.Context(), input, convert.Options{Products: All(), Restore: files.Read(input), Now: time.Now()})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if route := result.Routes[0]; !slices.Contains(want, route.Verdict) {
+				t.Errorf("the route is %s, want %s, with the findings %v:\n%s", route.Verdict, want, route.Findings, manifests)
+			}
+		}
+	}
+}
 
 func TestARestrictionOfTheLoadBalancerClosesTheRoutes(t *testing.T) {
 	inputs := []struct{ route, manifests string }{
@@ -21,20 +72,18 @@ func TestARestrictionOfTheLoadBalancerClosesTheRoutes(t *testing.T) {
 ---
 {apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: traefik}, spec: {chart: {spec: {chart: traefik}},
   values: {service: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [RANGES]}}}}`},
-		{"Ingress shop/app", `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: app},
-  spec: {ingressClassName: kong, defaultBackend: {service: {name: web, port: {number: 80}}}}}
+		{"Ingress shop/app", kongIngress + `
 ---
 {apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: kong}, spec: {chart: {spec: {chart: kong}},
   values: {proxy: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [RANGES]}}}}`},
-		{"HTTPRoute shop/app", `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: app},
-  spec: {parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]}}
+		{"HTTPRoute shop/app", behindEnvoyGateway("", "annotations: {ANNOTATION}, loadBalancerSourceRanges: [RANGES]")},
+		{"Ingress shop/app", kongIngress + `
 ---
-{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: main},
-  spec: {gatewayClassName: eg, listeners: [{name: http, protocol: HTTP, port: 80}],
-    infrastructure: {parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: main}}}}
+{apiVersion: apps/v1, kind: Deployment, metadata: {name: proxy}, spec: {template: {metadata: {labels: {app: kong}},
+  spec: {containers: [{image: "kong:3.9", env: [{name: KONG_DATABASE, value: "off"}]}]}}}}
 ---
-{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: EnvoyProxy, metadata: {name: main},
-  spec: {provider: {kubernetes: {envoyService: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [RANGES]}}}}}`},
+{apiVersion: v1, kind: Service, metadata: {name: proxy, annotations: {ANNOTATION}},
+  spec: {type: LoadBalancer, selector: {app: kong}, ports: [{port: 80}], loadBalancerSourceRanges: [RANGES]}}`},
 	}
 	for _, input := range inputs {
 		for _, c := range []struct {
