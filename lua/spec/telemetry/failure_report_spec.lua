@@ -42,6 +42,7 @@ describe("the report of failures", function()
         end
         assert.equal(1, streams({ http_upgrade = "websocket" }))
         assert.equal(1, streams({ http_accept = "text/event-stream" }))
+        assert.equal(1, streams({ http_accept = "application/json, Text/Event-Stream;q=0.9" }))
         assert.is_nil(streams({ http_accept = "text/html" }))
     end)
 
