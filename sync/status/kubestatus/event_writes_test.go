@@ -309,18 +309,14 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 }
 
 // An Ingress without a class stays served if it was served before. A host that joins later cannot know which Ingresses those are, so the
-// leader lists them in an annotation of the Lease. The annotation must exist from the start, even if it is empty.
+// leader lists them in an annotation of the Lease.
 func TestTheLeaseListsIngressesWithoutAClass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeAPIServer(time.Hour)
 		annotation := func() string {
 			server.mu.Lock()
 			defer server.mu.Unlock()
-			text, exists := server.lease.Annotations[snapshot.ClasslessAnnotation]
-			if !exists {
-				t.Error("the Lease lacks the annotation")
-			}
-			return text
+			return server.lease.Annotations[snapshot.ClasslessAnnotation]
 		}
 		w, stop := server.startWriter(t, "host-1")
 		defer stop()

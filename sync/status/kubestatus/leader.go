@@ -154,8 +154,7 @@ func apiErrorReason(err error) string {
 }
 
 // annotateLease uses the Lease to pass on two facts that a host which joins later cannot derive from the cluster's objects:
-//   - Which Ingresses without a class are served. Some are served only because they were served before. This annotation is set even
-//     if the list is empty, because release 1.0 takes a Lease without it for a list of all Ingresses.
+//   - Which Ingresses without a class are served. Some are served only because they were served before.
 //   - Which object last had each released address, so that the object gets it back if it is created again.
 func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 	desired := w.latest.Load()
