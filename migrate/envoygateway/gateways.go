@@ -131,13 +131,12 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		patch.FailClosed("this patch may restrict access; set loadBalancerSourceRanges in envoyService instead")
 	}
 	ranges := specs.get(envoyServicePath + "loadBalancerSourceRanges")
-	hasRanges := len(ranges.Items()) > 0
-	if hasRanges {
+	if len(ranges.Items()) > 0 {
 		c.convertSourceRanges(ranges, g)
 	}
 	annotations := specs.get(envoyServicePath + "annotations")
 	for _, place := range []framework.Field{annotations, patch.Get("value.metadata.annotations")} {
-		c.readRestrictingAnnotations(g, place, hasRanges)
+		c.readRestrictingAnnotations(g, place, ranges)
 	}
 	loadBalancerIP := specs.get(envoyServicePath + "loadBalancerIP").Text()
 	annotatedIPs := convertServiceAnnotations(g, annotations)
@@ -146,8 +145,12 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	}
 }
 
-func (c conversion) readRestrictingAnnotations(g *framework.Gateway, annotations framework.Field, hasRanges bool) {
-	for _, f := range framework.BalancerRestrictionsIn(annotations, hasRanges) {
+func (c conversion) readRestrictingAnnotations(g *framework.Gateway, annotations, ranges framework.Field) {
+	restrictions := framework.CertificateChecksIn(annotations)
+	if len(ranges.Items()) > 0 {
+		restrictions = append(restrictions, framework.DenyPoliciesIn(annotations)...)
+	}
+	for _, f := range restrictions {
 		f.FailClosed(framework.BalancerRestrictionAdvice)
 	}
 	for _, name := range annotations.Keys() {

@@ -8,23 +8,34 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// BalancerRestrictionAdvice is the message for a field that BalancerRestrictionsIn has returned.
+// BalancerRestrictionAdvice is the message for a field that DenyPoliciesIn or CertificateChecksIn has returned.
 const BalancerRestrictionAdvice = "this annotation makes the load balancer refuse clients in a way that is not converted; " +
 	"enforce that in a policy or a firewall, remove the annotation and any source ranges from the input, and convert again"
 
-// BalancerRestrictionsIn searches a Service or a chart's values recursively for the annotations by which Cilium turns source ranges into
-// a deny list, and LoxiLB asks for client certificates. Cilium's annotation counts only if the load balancer has source ranges.
-func BalancerRestrictionsIn(f Field, hasRanges bool) (all []Field) {
+// DenyPoliciesIn returns the annotations by which Cilium turns source ranges into a deny list. Without ranges, they refuse nobody.
+func DenyPoliciesIn(f Field) []Field {
+	return findAnnotations(f, func(annotations map[string]string) string {
+		// An unknown policy may be a placeholder that becomes deny.
+		if denies, isKnown := snapshot.DeniesSourceRanges(annotations); denies || !isKnown {
+			return snapshot.SourceRangesPolicy
+		}
+		return ""
+	})
+}
+
+// CertificateChecksIn returns the annotations by which LoxiLB asks for client certificates.
+func CertificateChecksIn(f Field) []Field {
+	return findAnnotations(f, snapshot.ClientCertificateAnnotation)
+}
+
+// findAnnotations searches a Service or a chart's values recursively. choose returns the name of an annotation, or "".
+func findAnnotations(f Field, choose func(annotations map[string]string) string) (all []Field) {
 	texts := map[string]string{}
 	for _, name := range f.Keys() {
 		texts[name] = f.Key(name).peekText()
-		all = append(all, BalancerRestrictionsIn(f.Key(name), hasRanges)...)
+		all = append(all, findAnnotations(f.Key(name), choose)...)
 	}
-	// An unknown policy may be a placeholder that becomes deny.
-	if denies, isKnown := snapshot.DeniesSourceRanges(texts); hasRanges && (denies || !isKnown) {
-		all = append(all, f.Key(snapshot.SourceRangesPolicy))
-	}
-	if name := snapshot.ClientCertificateAnnotation(texts); name != "" {
+	if name := choose(texts); name != "" {
 		all = append(all, f.Key(name))
 	}
 	return all
@@ -41,7 +52,11 @@ func (c *Conversion) closeForBalancerRestrictions() {
 	for _, name := range slices.Sorted(maps.Keys(balancers)) {
 		hasRanges := len(allSourceRangesIn(balancers[name]...)) > 0
 		for _, description := range balancers[name] {
-			for _, f := range BalancerRestrictionsIn(description, hasRanges) {
+			restrictions := CertificateChecksIn(description)
+			if hasRanges {
+				restrictions = append(restrictions, DenyPoliciesIn(description)...)
+			}
+			for _, f := range restrictions {
 				c.CloseAll(f, BalancerRestrictionAdvice)
 			}
 		}
@@ -50,9 +65,9 @@ func (c *Conversion) closeForBalancerRestrictions() {
 
 // checkInfrastructure reports the restrictions among the annotations that a Gateway passes on to its Service.
 func checkInfrastructure(g *Gateway) {
-	const mayHaveRanges = true // They are in the product's own parameters.
 	annotations := g.Source.Get("spec.infrastructure.annotations")
-	for _, f := range BalancerRestrictionsIn(annotations, mayHaveRanges) {
+	// A deny policy always counts, because its ranges would be in the product's own parameters.
+	for _, f := range append(CertificateChecksIn(annotations), DenyPoliciesIn(annotations)...) {
 		f.FailClosed(BalancerRestrictionAdvice)
 	}
 	ReportInternal(annotations)
