@@ -234,9 +234,21 @@ func TestManyWorkersOnTwoHostsAvoidABusyPod(t *testing.T) {
 	const proxyWith = "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d}"
 	first := startWith(t, fmt.Sprintf(proxyWith, 32), pods.service(""), pods.ingress())
 	second := startWith(t, fmt.Sprintf(proxyWith, 1), pods.service(""), pods.ingress())
-	pods.send(320, first, second)
-	// Its share is 80, and with an estimate in each worker it would get about 45.
-	pods.expectCount(0, 6, 16)
+	// A pod takes extra turns only with credit from its own. Without any, the result would depend on the order of the workers' first turns.
+	for range 256 {
+		for _, g := range []*product.Gateway{first, second} {
+			if response := g.HTTPClient().Get(t.Context(), "http://web.test/"); response.Status != http.StatusOK {
+				t.Fatalf("an idle pod has answered %v", response)
+			}
+		}
+	}
+	// Each worker has its own place in the round, so 16 to 64 of these turns are the busy pod's, and it keeps every eighth. With an estimate
+	// in each worker, it would get about 30.
+	pods.send(160, first)
+	pods.expectCount(0, 2, 8)
+	fromFirst := pods.counts[0].Load()
+	pods.send(160, second)
+	pods.expectCount(0, fromFirst+5, fromFirst+6)
 
 	// Right after a turn that it has kept, the pod loses the next seven. With a new estimate, it would keep the first of them.
 	before := pods.counts[0].Load()
