@@ -97,8 +97,8 @@ type conversion struct {
 	// trustedProxyCIDRs is the value of trustedProxies in headgate.yaml.
 	trustedProxyCIDRs []string
 	appliedPolicies   map[*framework.Object]bool
-	// installations has one entry for each Gateway, because Envoy Gateway runs separate proxies for each. An entry records who can reach
-	// those proxies, and which access checks apply to all their routes.
+	// installations has one entry for each Gateway, because Envoy Gateway runs separate proxies for each. An entry records which access
+	// checks apply to all their routes.
 	installations map[*framework.Gateway]*framework.Installation
 }
 

@@ -117,7 +117,6 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		g.From = append(g.From, spec.Object().Field)
 	}
 	if hasPrivateService(specs) { // Do not publish such a Gateway.
-		c.installations[g].Exposure = framework.Private
 		// Report this on the Gateway, not on the EnvoyProxy, because other Gateways may override these settings.
 		g.Source.Get("spec.listeners").
 			FailClosed("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, but headgate would expose its copy at the edge; " +
@@ -136,7 +135,7 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	}
 	annotations := specs.get(envoyServicePath + "annotations")
 	for _, place := range []framework.Field{annotations, patch.Get("value.metadata.annotations")} {
-		c.readRestrictingAnnotations(g, place, ranges)
+		readRestrictingAnnotations(place, ranges)
 	}
 	loadBalancerIP := specs.get(envoyServicePath + "loadBalancerIP").Text()
 	annotatedIPs := convertServiceAnnotations(g, annotations)
@@ -145,12 +144,8 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	}
 }
 
-func (c conversion) readRestrictingAnnotations(g *framework.Gateway, annotations, ranges framework.Field) {
-	restrictions := framework.CertificateChecksIn(annotations)
-	if len(ranges.Items()) > 0 {
-		restrictions = append(restrictions, framework.DenyPoliciesIn(annotations)...)
-	}
-	for _, f := range restrictions {
+func readRestrictingAnnotations(annotations, ranges framework.Field) {
+	for _, f := range framework.BalancerRestrictionsIn(annotations, ranges.Items()) {
 		f.FailClosed(framework.BalancerRestrictionAdvice)
 	}
 	for _, name := range annotations.Keys() {
@@ -158,10 +153,7 @@ func (c conversion) readRestrictingAnnotations(g *framework.Gateway, annotations
 			annotations.Key(name).FailClosed("this setting restricts access; set loadBalancerSourceRanges in envoyService instead")
 		}
 	}
-	if len(framework.ReportInternal(annotations)) > 0 {
-		// Private is stricter than Internal and has a higher value, so max keeps it.
-		c.installations[g].Exposure = max(c.installations[g].Exposure, framework.Internal)
-	}
+	framework.ReportInternal(annotations)
 }
 
 func hasPrivateService(specs policyStack) bool {

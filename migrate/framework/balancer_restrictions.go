@@ -8,24 +8,26 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// BalancerRestrictionAdvice is the message for a field that DenyPoliciesIn or CertificateChecksIn has returned.
+// BalancerRestrictionAdvice is the message for a field that BalancerRestrictionsIn has returned.
 const BalancerRestrictionAdvice = "this annotation makes the load balancer refuse clients in a way that is not converted; " +
 	"enforce that in a policy or a firewall, remove the annotation and any source ranges from the input, and convert again"
 
-// DenyPoliciesIn returns the annotations by which Cilium turns source ranges into a deny list. Without ranges, they refuse nobody.
-func DenyPoliciesIn(f Field) []Field {
-	return findAnnotations(f, func(annotations map[string]string) string {
-		// An unknown policy may be a placeholder that becomes deny.
-		if denies, isKnown := snapshot.DeniesSourceRanges(annotations); denies || !isKnown {
-			return snapshot.SourceRangesPolicy
-		}
-		return ""
-	})
+// BalancerRestrictionsIn returns the annotations by which LoxiLB asks for client certificates, and by which Cilium turns source ranges into
+// a deny list. ranges are those of the same load balancer. Without any, a deny list refuses nobody.
+func BalancerRestrictionsIn(f Field, ranges []Field) []Field {
+	restrictions := findAnnotations(f, snapshot.ClientCertificateAnnotation)
+	if len(ranges) == 0 {
+		return restrictions
+	}
+	return append(restrictions, findAnnotations(f, denyPolicy)...)
 }
 
-// CertificateChecksIn returns the annotations by which LoxiLB asks for client certificates.
-func CertificateChecksIn(f Field) []Field {
-	return findAnnotations(f, snapshot.ClientCertificateAnnotation)
+// denyPolicy also counts an unknown policy, which may be a placeholder that becomes deny.
+func denyPolicy(annotations map[string]string) string {
+	if denies, isKnown := snapshot.DeniesSourceRanges(annotations); denies || !isKnown {
+		return snapshot.SourceRangesPolicy
+	}
+	return ""
 }
 
 // findAnnotations searches a Service or a chart's values recursively. choose returns the name of an annotation, or "".
@@ -50,13 +52,9 @@ func mentionsBalancerRestriction(text string) bool {
 func (c *Conversion) closeForBalancerRestrictions() {
 	balancers := c.balancers()
 	for _, name := range slices.Sorted(maps.Keys(balancers)) {
-		hasRanges := len(allSourceRangesIn(balancers[name]...)) > 0
+		ranges := allSourceRangesIn(balancers[name]...)
 		for _, description := range balancers[name] {
-			restrictions := CertificateChecksIn(description)
-			if hasRanges {
-				restrictions = append(restrictions, DenyPoliciesIn(description)...)
-			}
-			for _, f := range restrictions {
+			for _, f := range BalancerRestrictionsIn(description, ranges) {
 				c.CloseAll(f, BalancerRestrictionAdvice)
 			}
 		}
@@ -66,8 +64,9 @@ func (c *Conversion) closeForBalancerRestrictions() {
 // checkInfrastructure reports the restrictions among the annotations that a Gateway passes on to its Service.
 func checkInfrastructure(g *Gateway) {
 	annotations := g.Source.Get("spec.infrastructure.annotations")
-	// A deny policy always counts, because its ranges would be in the product's own parameters.
-	for _, f := range append(CertificateChecksIn(annotations), DenyPoliciesIn(annotations)...) {
+	// The product's own parameters may hold ranges, so a deny policy always counts.
+	possibleRanges := []Field{g.Source.Get("spec.infrastructure.parametersRef")}
+	for _, f := range BalancerRestrictionsIn(annotations, possibleRanges) {
 		f.FailClosed(BalancerRestrictionAdvice)
 	}
 	ReportInternal(annotations)

@@ -36,8 +36,6 @@ type Conversion struct {
 	// about them, apply to every route.
 	affectsAllRoutes []Field
 	ownInstallations []*Installation
-	// exposureByProxy says who can reach each of the product's workloads and Helm releases. It omits those that are public.
-	exposureByProxy map[*Object]Exposure
 	// foreignPoliciesByTarget is filled on demand, once the routes are final.
 	foreignPoliciesByTarget map[*Object][]foreign.Finding
 }

@@ -50,18 +50,18 @@ func ExposureOf(services []*Object, podTemplate Field) (Exposure, Field) {
 
 func isPrivateService(s *Object) bool { return IsPrivate(s.Key("spec"), "ClusterIP") }
 
-// ReadExposure records the exposure of a proxy, which is a Deployment or DaemonSet. If the proxy is private, all converted routes fail
+// ReadExposure reports the exposure of a proxy, which is a Deployment or DaemonSet. If the proxy is private, all converted routes fail
 // closed. It returns the Services through which the proxy is reached from outside the cluster. If there are none, it returns all Services
 // of the proxy.
 func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	c.proxies = append(c.proxies, proxy)
 	services := c.servicesOf(proxy)
 	if exposure, evidence := ExposureOf(services, proxy.Get("spec.template")); exposure == Private {
-		c.closePrivate(proxy, evidence)
+		c.closePrivate(evidence)
 	}
 	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
 	for _, s := range external {
-		c.markIfInternal(proxy, s.Get("metadata.annotations"))
+		c.markIfInternal(s.Get("metadata.annotations"))
 	}
 	if len(external) == 0 {
 		return services
@@ -69,7 +69,7 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	return external
 }
 
-// ChartExposure records the exposure of a proxy that the input describes only by the values of a Helm chart. If the proxy is private, all
+// ChartExposure reports the exposure of a proxy that the input describes only by the values of a Helm chart. If the proxy is private, all
 // converted routes fail closed. service is the section of the values that describes the proxy's Service, such as {type: ClusterIP}.
 //
 // Some users make the chart's own Service private, and expose the proxy with Services that they write by hand. ChartExposure returns those
@@ -78,8 +78,7 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	if c.RunsInCluster() { // The real Services are then in the input, and ReadExposure reads them.
 		return nil
 	}
-	release := values.object
-	c.markIfInternal(release, service.Key("annotations"))
+	c.markIfInternal(service.Key("annotations"))
 	if !IsPrivate(service, "LoadBalancer") { // A chart's Service is assumed to be a LoadBalancer unless the values say otherwise.
 		return nil
 	}
@@ -93,7 +92,7 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	// The chart's own Service is private. The proxy is still public if other Services expose both HTTP and HTTPS, or it uses host ports.
 	exposesHTTPAndHTTPS := ports["80"] && ports["443"]
 	if !exposesHTTPAndHTTPS && !listensOnNode(values) {
-		c.closePrivate(release, service.Key("type"))
+		c.closePrivate(service.Key("type"))
 	}
 	return services
 }
@@ -127,7 +126,7 @@ func (c *Conversion) FindReplacementServices(values Field) []*Object {
 		return !exposesProxy
 	})
 	for _, s := range services {
-		c.markIfInternal(values.object, s.Get("metadata.annotations"))
+		c.markIfInternal(s.Get("metadata.annotations"))
 	}
 	c.replacementServices[values.object.Namespace+"/"+values.object.Name] = services
 	return services
@@ -182,15 +181,11 @@ func ReportInternal(annotations Field) []Field {
 	return all
 }
 
-func (c *Conversion) markIfInternal(proxy *Object, annotations Field) {
-	if found := ReportInternal(annotations); len(found) > 0 {
-		c.affectsAllRoutes = append(c.affectsAllRoutes, found...)
-		c.exposureByProxy[proxy] = max(c.exposureByProxy[proxy], Internal) // Private stays Private
-	}
+func (c *Conversion) markIfInternal(annotations Field) {
+	c.affectsAllRoutes = append(c.affectsAllRoutes, ReportInternal(annotations)...)
 }
 
-func (c *Conversion) closePrivate(proxy *Object, evidence Field) {
-	c.exposureByProxy[proxy] = Private
+func (c *Conversion) closePrivate(evidence Field) {
 	c.CloseAll(evidence, "%s is reachable only inside the cluster or a tailnet, but headgate would expose its routes at the edge; "+
 		"in the input, give it a plain Service with type: LoadBalancer and the clients' loadBalancerSourceRanges, "+
 		"and convert again", c.product.Name)

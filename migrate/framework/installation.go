@@ -16,8 +16,6 @@ type Installation struct {
 	// From is the workload, the Helm values or the Gateway that describes it. It is the zero Field if the input lacks the installation.
 	From  Field
 	Scope Scope
-	// Exposure says who can reach the installation. The routes of a private installation must not become public by accident.
-	Exposure Exposure
 	// Checks lists its gateway-wide access control.
 	Checks []*Check
 	// Issuers are the Issuers and ClusterIssuers of cert-manager whose HTTP-01 challenges it serves.
@@ -149,7 +147,6 @@ func (c *Conversion) completeInstallations() {
 	c.linkGatewaysToInstallations()
 	for _, installation := range c.ownInstallations {
 		installation.Gateways = slices.DeleteFunc(installation.Gateways, func(g *Gateway) bool { return !slices.Contains(c.gateways, g) })
-		c.applyExposureOfProxies(installation)
 	}
 }
 
@@ -169,21 +166,6 @@ func (c *Conversion) linkGatewaysToInstallations() {
 		// of each one.
 		for _, installation := range c.ownInstallations {
 			installation.Gateways = append(installation.Gateways, g)
-		}
-	}
-}
-
-// applyExposureOfProxies makes an installation as private as the most private proxy that may belong to it. A proxy is a workload or Helm
-// release that receives the old gateway's traffic. c.exposureByProxy lists only the proxies that are not public.
-//
-// With Traefik, the proxy is the same object as the installation (installation.From). But Kong and Contour run proxies and controllers as
-// separate workloads, and the input does not show which belong together. So a proxy that is not itself an installation counts for all
-// installations.
-func (c *Conversion) applyExposureOfProxies(installation *Installation) {
-	for proxy, exposure := range c.exposureByProxy {
-		isSeparateProxy := !slices.ContainsFunc(c.ownInstallations, func(other *Installation) bool { return other.From.object == proxy })
-		if installation.From.object == proxy || isSeparateProxy {
-			installation.Exposure = max(installation.Exposure, exposure) // The higher value is the more private one.
 		}
 	}
 }

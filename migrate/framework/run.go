@@ -115,7 +115,7 @@ func (r *run) findProductsInUse(products []Product) []*Conversion {
 	var found []*Conversion
 	for _, p := range products {
 		servesIngresses := len(p.Annotations) > 0 // Only a product that serves Ingresses declares their annotations.
-		c := &Conversion{run: r, product: p, replacementServices: map[string][]*Object{}, exposureByProxy: map[*Object]Exposure{}}
+		c := &Conversion{run: r, product: p, replacementServices: map[string][]*Object{}}
 		// An Ingress without a class could belong to any product. So it proves that this product is in use only if the user has asked for
 		// no other product. With several products, convertProduct chooses the owner of such Ingresses later.
 		isOnlyProduct := len(products) == 1

@@ -10,11 +10,8 @@ import (
 	"headgate/migrate/framework"
 )
 
-// installation describes the ingress-nginx controller in the form that the migrations from all products share.
-//
-// The result lists no global access checks or certificate issuers, because they need no conversion. headgate reads the controller's
-// ConfigMap and serves its ingress class, so they keep applying, even to Ingresses that are added later.
-func (m *migration) installation() *framework.Installation {
+// whoReachesController applies the rules that the migrations from all products share.
+func (m *migration) whoReachesController() framework.Exposure {
 	const noOrigin = ""
 	var services []*framework.Object
 	for _, key := range slices.SortedFunc(maps.Keys(m.input.services), snapshot.Key.Compare) {
@@ -26,10 +23,7 @@ func (m *migration) installation() *framework.Installation {
 	}
 	podTemplate := framework.NewObject(noOrigin, framework.ToMap(m.controller.podTemplate), m.controller.Namespace)
 	exposure, _ := framework.ExposureOf(services, podTemplate.Field)
-	return &framework.Installation{
-		Product: "ingress-nginx", Name: m.controller.Name, Exposure: exposure,
-		Scope: framework.Scope{Classes: []string{m.controller.ingressClassFlag()}, Namespaces: m.file.Namespaces},
-	}
+	return exposure
 }
 
 // blockClientsIfPrivate prevents the migration from publishing a private controller's routes on the edge hosts, the machines that run
@@ -37,7 +31,7 @@ func (m *migration) installation() *framework.Installation {
 // clients until the user decides who may connect. A load balancer that might be internal only causes a warning.
 func (m *migration) blockClientsIfPrivate() {
 	const key = "block.cidrs"
-	switch installation := m.installation(); installation.Exposure {
+	switch m.whoReachesController() {
 	case framework.Private:
 		if m.class != nil {
 			m.blockClass()
@@ -48,7 +42,7 @@ func (m *migration) blockClientsIfPrivate() {
 		m.askForKey(key, NotServed, m.controller.String(),
 			fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, but headgate runs on the edge; "+
 				"to keep it private, %[2]s rejects all HTTP clients with 403; restrict access in the firewall of the edge hosts, including TCP, "+
-				"UDP and TLS passthrough, and then pass --set %[2]s=", installation.Scope.Classes[0], key))
+				"UDP and TLS passthrough, and then pass --set %[2]s=", m.controller.ingressClassFlag(), key))
 	case framework.Internal:
 		m.addFinding(Different, m.controller.String(), "its load balancer may be an internal one; if so, give headgate a private address too")
 	case framework.Public:

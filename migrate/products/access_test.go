@@ -1,7 +1,6 @@
 package products
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -33,15 +32,16 @@ func behindEnvoyGateway(annotations, envoyService string) string {
 
 func TestEveryPlaceOfAServiceAnnotationOfEnvoyGatewayIsRead(t *testing.T) {
 	const ranges = "loadBalancerSourceRanges: [192.0.2.0/24], "
-	for annotation, want := range map[string][]report.Level{
-		"service.cilium.io/src-ranges-policy: deny":                               {report.Closed},
-		"loxilb.io/mtls-frontend-mode: required":                                  {report.Closed},
-		"service.beta.kubernetes.io/load-balancer-source-ranges: 198.51.100.0/24": {report.Closed, report.NotServed},
-		"service.beta.kubernetes.io/aws-load-balancer-scheme: internal":           {report.Different},
-		"metallb.io/address-pool: public":                                         {report.Alike, report.Different},
-		"example.test/team: shop":                                                 {report.Alike},
+	// The verdicts are for the Gateway's infrastructure, the EnvoyProxy's annotations, and its patch.
+	for annotation, want := range map[string][3]report.Level{
+		"service.cilium.io/src-ranges-policy: deny":                               {report.Closed, report.Closed, report.Closed},
+		"loxilb.io/mtls-frontend-mode: required":                                  {report.Closed, report.Closed, report.Closed},
+		"service.beta.kubernetes.io/load-balancer-source-ranges: 198.51.100.0/24": {report.NotServed, report.Closed, report.Closed},
+		"service.beta.kubernetes.io/aws-load-balancer-scheme: internal":           {report.Different, report.Different, report.Different},
+		"metallb.io/address-pool: public":                                         {report.Alike, report.Alike, report.Alike},
+		"example.test/team: shop":                                                 {report.Alike, report.Alike, report.Alike},
 	} {
-		for _, manifests := range []string{
+		for place, manifests := range []string{
 			behindEnvoyGateway(annotation, ranges),
 			behindEnvoyGateway("", ranges+"annotations: {"+annotation+"}"),
 			behindEnvoyGateway("", ranges+"patch: {value: {metadata: {annotations: {"+annotation+"}}}}"),
@@ -52,8 +52,8 @@ func TestEveryPlaceOfAServiceAnnotationOfEnvoyGatewayIsRead(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if route := result.Routes[0]; !slices.Contains(want, route.Verdict) {
-				t.Errorf("the route is %s, want %s, with the findings %v:\n%s", route.Verdict, want, route.Findings, manifests)
+			if route := result.Routes[0]; route.Verdict != want[place] {
+				t.Errorf("the route is %s, want %s, with the findings %v:\n%s", route.Verdict, want[place], route.Findings, manifests)
 			}
 		}
 	}
@@ -125,6 +125,16 @@ func TestARestrictionCountsForItsOwnLoadBalancer(t *testing.T) {
 ---
 {apiVersion: helm.cattle.io/v1, kind: HelmChartConfig, metadata: {name: traefik},
   spec: {valuesContent: "service: {annotations: {service.cilium.io/src-ranges-policy: deny}}"}}`, true},
+		{"the ranges are in the values, and the policy is on the Service", strings.Replace(traefik, "{name: traefik}, spec: {type",
+			"{name: traefik, annotations: {service.cilium.io/src-ranges-policy: deny}}, spec: {type", 1) + `
+---
+{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: traefik},
+  spec: {chart: traefik, valuesContent: "service: {loadBalancerSourceRanges: [192.0.2.0/24]}"}}`, true},
+		{"the policy is in the values, and the ranges are on the Service",
+			strings.Replace(traefik, "type: LoadBalancer", "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24]", 1) + `
+---
+{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: traefik},
+  spec: {chart: traefik, valuesContent: "service: {annotations: {service.cilium.io/src-ranges-policy: deny}}"}}`, true},
 		{"Helm's overrides are not read", `{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: traefik},
   spec: {chart: traefik, set: {'service.annotations.loxilb\.io/mtls-frontend-mode': required}}}`, true},
 	} {
