@@ -99,12 +99,14 @@ type conversion struct {
 	appliedPolicies   map[*framework.Object]bool
 	// installations has one entry for each Gateway, because Envoy Gateway runs separate proxies for each. An entry records which access
 	// checks apply to all their routes.
-	installations map[*framework.Gateway]*framework.Installation
+	installations  map[*framework.Gateway]*framework.Installation
+	configurations []framework.Field
 }
 
 func convert(base *framework.Conversion) {
 	c := conversion{
 		Conversion: base, appliedPolicies: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{},
+		configurations: findConfigurations(base),
 	}
 	c.trustedProxyCIDRs = c.chooseTrustedProxies()
 	for _, o := range c.Objects("EnvoyProxy") {

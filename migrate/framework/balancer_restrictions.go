@@ -8,13 +8,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// BalancerRestrictionAdvice is the message for a field that BalancerRestrictionsIn has returned.
-const BalancerRestrictionAdvice = "this annotation makes the load balancer refuse clients in a way that is not converted; " +
+const balancerRestrictionAdvice = "this annotation makes the load balancer refuse clients in a way that is not converted; " +
 	"enforce that in a policy or a firewall, remove the annotation and any source ranges from the input, and convert again"
 
-// BalancerRestrictionsIn returns the annotations by which LoxiLB asks for client certificates, and by which Cilium turns source ranges into
+// balancerRestrictionsIn returns the annotations by which LoxiLB asks for client certificates, and by which Cilium turns source ranges into
 // a deny list. ranges are those of the same load balancer. Without any, a deny list refuses nobody.
-func BalancerRestrictionsIn(f Field, ranges []Field) []Field {
+func balancerRestrictionsIn(f Field, ranges []Field) []Field {
 	restrictions := findAnnotations(f, snapshot.ClientCertificateAnnotation)
 	if len(ranges) == 0 {
 		return restrictions
@@ -54,20 +53,32 @@ func (c *Conversion) closeForBalancerRestrictions() {
 	for _, name := range slices.Sorted(maps.Keys(balancers)) {
 		ranges := allSourceRangesIn(balancers[name]...)
 		for _, description := range balancers[name] {
-			for _, f := range BalancerRestrictionsIn(description, ranges) {
-				c.CloseAll(f, BalancerRestrictionAdvice)
+			for _, f := range balancerRestrictionsIn(description, ranges) {
+				c.CloseAll(f, balancerRestrictionAdvice)
 			}
 		}
 	}
 }
 
+// ReportRestrictions reports and returns the annotations that limit the clients of a Service which the old gateway creates itself. ranges
+// are that Service's loadBalancerSourceRanges.
+func ReportRestrictions(annotations Field, ranges []Field) []Field {
+	restrictions := append(balancerRestrictionsIn(annotations, append(allSourceRangesIn(annotations), ranges...)),
+		SourceRangesIn(annotations)...)
+	for _, f := range restrictions {
+		f.FailClosed(balancerRestrictionAdvice)
+	}
+	return append(restrictions, reportInternal(annotations)...)
+}
+
+// ReportRestrictionsOfAll is ReportRestrictions for a Service that may carry any route of the product.
+func (c *Conversion) ReportRestrictionsOfAll(annotations Field) {
+	c.affectsAllRoutes = append(c.affectsAllRoutes, ReportRestrictions(annotations, nil)...)
+}
+
 // checkInfrastructure reports the restrictions among the annotations that a Gateway passes on to its Service.
 func checkInfrastructure(g *Gateway) {
-	annotations := g.Source.Get("spec.infrastructure.annotations")
 	// The product's own parameters may hold ranges, so a deny policy always counts.
 	possibleRanges := []Field{g.Source.Get("spec.infrastructure.parametersRef")}
-	for _, f := range BalancerRestrictionsIn(annotations, possibleRanges) {
-		f.FailClosed(BalancerRestrictionAdvice)
-	}
-	ReportInternal(annotations)
+	ReportRestrictions(g.Source.Get("spec.infrastructure.annotations"), possibleRanges)
 }

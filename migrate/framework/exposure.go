@@ -61,7 +61,7 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	}
 	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
 	for _, s := range external {
-		c.markIfInternal(s.Get("metadata.annotations"))
+		c.MarkIfInternal(s.Get("metadata.annotations"))
 	}
 	if len(external) == 0 {
 		return services
@@ -78,7 +78,7 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	if c.RunsInCluster() { // The real Services are then in the input, and ReadExposure reads them.
 		return nil
 	}
-	c.markIfInternal(service.Key("annotations"))
+	c.MarkIfInternal(service.Key("annotations"))
 	if !IsPrivate(service, "LoadBalancer") { // A chart's Service is assumed to be a LoadBalancer unless the values say otherwise.
 		return nil
 	}
@@ -126,7 +126,7 @@ func (c *Conversion) FindReplacementServices(values Field) []*Object {
 		return !exposesProxy
 	})
 	for _, s := range services {
-		c.markIfInternal(s.Get("metadata.annotations"))
+		c.MarkIfInternal(s.Get("metadata.annotations"))
 	}
 	c.replacementServices[values.object.Namespace+"/"+values.object.Name] = services
 	return services
@@ -162,8 +162,9 @@ func internalAnnotations(annotations Field) (all []Field) {
 		// Clouds put the word either in the name (azure-load-balancer-internal: "true") or in the value (load-balancer-type: Internal).
 		f := annotations.Key(name)
 		// external-dns has an annotation internal-hostname, which says nothing about the load balancer.
-		internalByName := strings.Contains(name, "internal") && !strings.HasPrefix(name, "external-dns") && f.peekText() != "false"
-		internalByValue := strings.EqualFold(f.peekText(), "internal")
+		internalByName := containsAny(name, []string{"internal", "scw-loadbalancer-private", "disable-public-network"}) &&
+			!strings.HasPrefix(name, "external-dns") && f.peekText() != "false"
+		internalByValue := strings.EqualFold(f.peekText(), "internal") || strings.EqualFold(f.peekText(), "intranet")
 		if internalByName || internalByValue {
 			all = append(all, f)
 		}
@@ -171,9 +172,9 @@ func internalAnnotations(annotations Field) (all []Field) {
 	return all
 }
 
-// ReportInternal returns the annotations of a Service that ask a cloud for an internal load balancer, and adds a warning about each to the
+// reportInternal returns the annotations of a Service that ask a cloud for an internal load balancer, and adds a warning about each to the
 // migration report.
-func ReportInternal(annotations Field) []Field {
+func reportInternal(annotations Field) []Field {
 	all := internalAnnotations(annotations)
 	for _, f := range all {
 		f.Differs("the old load balancer may be an internal one; if so, give the new Gateway a private address too")
@@ -181,8 +182,9 @@ func ReportInternal(annotations Field) []Field {
 	return all
 }
 
-func (c *Conversion) markIfInternal(annotations Field) {
-	c.affectsAllRoutes = append(c.affectsAllRoutes, ReportInternal(annotations)...)
+// MarkIfInternal makes all routes count as different if these annotations of a Service ask for an internal load balancer.
+func (c *Conversion) MarkIfInternal(annotations Field) {
+	c.affectsAllRoutes = append(c.affectsAllRoutes, reportInternal(annotations)...)
 }
 
 func (c *Conversion) closePrivate(evidence Field) {

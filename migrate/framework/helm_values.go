@@ -72,6 +72,16 @@ func (c *Conversion) Values() []Field {
 	return c.helmValues
 }
 
+// ValuesOfChart returns the inline values of each release of a chart. It is for a product that needs only single values, and so has no Charts.
+func (c *Conversion) ValuesOfChart(name string) (all []Field) {
+	for _, source := range c.chartSources() {
+		if chartName(source.chart) == name {
+			all = append(all, source.values().YAML())
+		}
+	}
+	return all
+}
+
 func (c *Conversion) addReleaseValues(source chartSource) {
 	chart, externalValues := chartName(source.chart), source.external
 	release := externalValues.object // A Field knows its object even if the field itself is missing.

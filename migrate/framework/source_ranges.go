@@ -1,6 +1,7 @@
 package framework
 
 import (
+	"path"
 	"slices"
 	"strings"
 
@@ -21,8 +22,11 @@ func (c *Conversion) servicesOf(workload *Object) []*Object {
 	})
 }
 
+// AzureRangesAnnotation has the same effect on Azure as loadBalancerSourceRanges.
+const AzureRangesAnnotation = "service.beta.kubernetes.io/azure-allowed-ip-ranges"
+
 func isSourceRanges(name string) bool {
-	return containsAny(name, []string{"loadBalancerSourceRanges", "load-balancer-source-ranges"})
+	return containsAny(name, []string{"loadBalancerSourceRanges", "load-balancer-source-ranges", path.Base(AzureRangesAnnotation)})
 }
 
 func chartValueMayHideService(name, value string) bool {

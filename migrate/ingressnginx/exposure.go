@@ -17,6 +17,7 @@ import (
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/services"
+	"headgate/migrate/framework"
 	"headgate/migrate/netpol"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
@@ -238,7 +239,7 @@ func (m *migration) setSourceRanges() {
 	}
 	sourceRanges := m.exposure.service.Spec.LoadBalancerSourceRanges
 	if len(sourceRanges) == 0 {
-		sourceRanges = settings.SplitList(annotations[snapshot.SourceRangesAnnotation])
+		sourceRanges = settings.SplitList(cmp.Or(annotations[snapshot.SourceRangesAnnotation], annotations[framework.AzureRangesAnnotation]))
 	}
 	if len(sourceRanges) == 0 {
 		return

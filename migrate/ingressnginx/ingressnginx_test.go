@@ -377,6 +377,13 @@ func TestSourceRangesBecomeBlockedNetworks(t *testing.T) {
 	}
 }
 
+func TestAzuresRangesAreCarriedOver(t *testing.T) {
+	result := migrateBehindLoadBalancer(t, "service.beta.kubernetes.io/azure-allowed-ip-ranges: 128.0.0.0/1", "[]")
+	if got, want := fmt.Sprint(loadGeneratedConfig(t, result).Block.CIDRs), "[0.0.0.0/1 ::/0]"; got != want {
+		t.Errorf("block.cidrs is %s, want %s", got, want)
+	}
+}
+
 func TestRestrictionsThatAreNotCarriedOverAreReported(t *testing.T) {
 	for _, c := range []struct {
 		annotation, words string

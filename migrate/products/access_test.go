@@ -1,6 +1,7 @@
 package products
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,9 @@ import (
 
 const ingressRoute = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: app},
   spec: {routes: [{match: 'Host("a.test")', services: [{name: web, port: 80}]}]}}`
+
+const httpProxy = `{apiVersion: projectcontour.io/v1, kind: HTTPProxy, metadata: {name: app},
+  spec: {virtualhost: {fqdn: a.test}, routes: [{services: [{name: web, port: 80}]}]}}`
 
 const kongIngress = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: app},
   spec: {ingressClassName: kong, defaultBackend: {service: {name: web, port: {number: 80}}}}}`
@@ -30,30 +34,135 @@ func behindEnvoyGateway(annotations, envoyService string) string {
   spec: {provider: {kubernetes: {envoyService: {` + envoyService + `}}}}}`
 }
 
+// classProxy returns the GatewayClass of behindEnvoyGateway, whose EnvoyProxy has these settings for its Service.
+func classProxy(envoyService string) string {
+	return `
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: eg},
+  spec: {controllerName: gateway.envoyproxy.io/gatewayclass-controller,
+    parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: class, namespace: shop}}}
+---
+{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: EnvoyProxy, metadata: {name: class, namespace: shop},
+  spec: {provider: {kubernetes: {envoyService: {` + envoyService + `}}}}}`
+}
+
+// defaultProxy returns Envoy Gateway's own ConfigMap, whose default EnvoyProxy has these settings for its Service.
+func defaultProxy(envoyService string) string {
+	return `
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: envoy-gateway-config, namespace: system},
+  data: {envoy-gateway.yaml: "envoyProxy: {provider: {kubernetes: {envoyService: {` + envoyService + `}}}}"}}`
+}
+
+func merging(manifests string) string {
+	return strings.Replace(manifests, "spec: {provider:", "spec: {mergeType: StrategicMerge, provider:", 1)
+}
+
+func withoutOwnProxy() string {
+	manifests, _, _ := strings.Cut(behindEnvoyGateway("", ""), ", parametersRef:")
+	return manifests + "}}}"
+}
+
+func firstVerdict(t *testing.T, manifests string) report.Level {
+	t.Helper()
+	files, input := &gitops.Files{}, framework.NewInput(All())
+	files.Add("in.yaml", []byte(manifests))
+	result, err := convert.Run(t.Context(), input, convert.Options{Products: All(), Restore: files.Read(input), Now: time.Now()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return result.Routes[0].Verdict
+}
+
 func TestEveryPlaceOfAServiceAnnotationOfEnvoyGatewayIsRead(t *testing.T) {
-	const ranges = "loadBalancerSourceRanges: [192.0.2.0/24], "
-	// The verdicts are for the Gateway's infrastructure, the EnvoyProxy's annotations, and its patch.
-	for annotation, want := range map[string][3]report.Level{
-		"service.cilium.io/src-ranges-policy: deny":                               {report.Closed, report.Closed, report.Closed},
-		"loxilb.io/mtls-frontend-mode: required":                                  {report.Closed, report.Closed, report.Closed},
-		"service.beta.kubernetes.io/load-balancer-source-ranges: 198.51.100.0/24": {report.NotServed, report.Closed, report.Closed},
-		"service.beta.kubernetes.io/aws-load-balancer-scheme: internal":           {report.Different, report.Different, report.Different},
-		"metallb.io/address-pool: public":                                         {report.Alike, report.Alike, report.Alike},
-		"example.test/team: shop":                                                 {report.Alike, report.Alike, report.Alike},
+	const ranges, other = "loadBalancerSourceRanges: [192.0.2.0/24], ", "annotations: {a: b}, patch: {value: {metadata: {labels: {a: b}}}}"
+	for annotation, want := range map[string]report.Level{
+		"service.cilium.io/src-ranges-policy: deny":                               report.Closed,
+		"loxilb.io/mtls-frontend-mode: required":                                  report.Closed,
+		"service.beta.kubernetes.io/load-balancer-source-ranges: 198.51.100.0/24": report.Closed,
+		"service.beta.kubernetes.io/azure-allowed-ip-ranges: 198.51.100.0/24":     report.Closed,
+		"service.beta.kubernetes.io/azure-allowed-ip-ranges: 0.0.0.0/0":           report.Alike,
+		"service.beta.kubernetes.io/aws-load-balancer-scheme: internal":           report.Different,
+		"example.test/team: shop":                                                 report.Alike,
 	} {
-		for place, manifests := range []string{
+		direct, patched := ranges+"annotations: {"+annotation+"}", ranges+"patch: {value: {metadata: {annotations: {"+annotation+"}}}}"
+		for _, manifests := range []string{
 			behindEnvoyGateway(annotation, ranges),
-			behindEnvoyGateway("", ranges+"annotations: {"+annotation+"}"),
-			behindEnvoyGateway("", ranges+"patch: {value: {metadata: {annotations: {"+annotation+"}}}}"),
+			behindEnvoyGateway("", direct),
+			behindEnvoyGateway("", patched),
+			merging(behindEnvoyGateway("", other)) + classProxy(direct),
+			merging(behindEnvoyGateway("", other)) + classProxy(patched),
+			merging(behindEnvoyGateway("", other)) + defaultProxy(direct),
+			withoutOwnProxy() + defaultProxy(direct),
+			withoutOwnProxy() + `
+---
+{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: eg}, spec: {chart: {spec: {chart: gateway-helm}},
+  values: {config: {envoyGateway: {envoyProxy: {provider: {kubernetes: {envoyService: {` + direct + `}}}}}}}}}`,
 		} {
-			files, input := &gitops.Files{}, framework.NewInput(All())
-			files.Add("in.yaml", []byte(manifests))
-			result, err := convert.Run(t.Context(), input, convert.Options{Products: All(), Restore: files.Read(input), Now: time.Now()})
-			if err != nil {
-				t.Fatal(err)
+			if got := firstVerdict(t, manifests); got != want {
+				t.Errorf("the route is %s, want %s:\n%s", got, want, manifests)
 			}
-			if route := result.Routes[0]; route.Verdict != want[place] {
-				t.Errorf("the route is %s, want %s, with the findings %v:\n%s", route.Verdict, want[place], route.Findings, manifests)
+		}
+	}
+}
+
+func TestAnEnvoyProxyCountsOnlyWhereItApplies(t *testing.T) {
+	const private, internal = "type: ClusterIP", "annotations: {networking.gke.io/load-balancer-type: Internal}"
+	otherController := strings.Replace(defaultProxy(private), `"envoyProxy:`, `"gateway: {controllerName: example.test/other}\nenvoyProxy:`, 1)
+	for manifests, want := range map[string]report.Level{
+		withoutOwnProxy() + defaultProxy(private):                              report.Closed,
+		behindEnvoyGateway("", "") + defaultProxy(private):                     report.Alike,
+		behindEnvoyGateway("", "annotations: {a: b}") + classProxy(internal):   report.Alike,
+		merging(behindEnvoyGateway("", "")) + classProxy("") + otherController: report.Alike,
+	} {
+		if got := firstVerdict(t, manifests); got != want {
+			t.Errorf("the route is %s, want %s:\n%s", got, want, manifests)
+		}
+	}
+	outputs := convertToText(t, withoutOwnProxy()+defaultProxy("loadBalancerSourceRanges: [192.0.2.0/24]"))
+	if policy := outputs["EdgePolicy shop/envoy-gateway-config"]; !strings.Contains(policy, `"allow":["192.0.2.0/24"]`) {
+		t.Errorf("the default's source ranges are not converted: %v", outputs)
+	}
+}
+
+func TestContoursProvisionerPassesOnRestrictions(t *testing.T) {
+	for annotation, want := range map[string]string{
+		"service.beta.kubernetes.io/load-balancer-source-ranges: 192.0.2.0/24": "is closed",
+		"loxilb.io/mtls-frontend-mode: required":                               "is closed",
+		"networking.gke.io/load-balancer-type: Internal":                       "may be an internal one",
+		"example.test/team: shop":                                              "is alike",
+	} {
+		verdict := convertToText(t, httpProxy+`
+---
+{apiVersion: projectcontour.io/v1alpha1, kind: ContourDeployment, metadata: {name: main},
+  spec: {envoy: {networkPublishing: {serviceAnnotations: {`+annotation+`}}}}}`)["HTTPProxy shop/app"]
+		if !strings.Contains(verdict, want) {
+			t.Errorf("with %s, the route %s", annotation, verdict)
+		}
+	}
+}
+
+func TestAnInternalLoadBalancerIsReported(t *testing.T) {
+	for annotation, want := range map[string]report.Level{
+		"networking.gke.io/load-balancer-type: Internal":                               report.Different,
+		"service.beta.kubernetes.io/alibaba-cloud-loadbalancer-address-type: intranet": report.Different,
+		"service.beta.kubernetes.io/scw-loadbalancer-private: 'true'":                  report.Different,
+		"load-balancer.hetzner.cloud/disable-public-network: 'true'":                   report.Different,
+		"load-balancer.hetzner.cloud/disable-public-network: 'false'":                  report.Alike,
+		"load-balancer.hetzner.cloud/use-private-ip: 'true'":                           report.Alike,
+	} {
+		for _, c := range []struct{ route, chart, values string }{
+			{ingressRoute, "traefik", "service: {annotations: {%s}}"},
+			{ingressRoute, "traefik", "service: {annotationsTCP: {%s}}"},
+			{ingressRoute, "traefik", "service: {additionalServices: {lan: {type: LoadBalancer, annotations: {%s}}}}"},
+			{httpProxy, "contour", "commonAnnotations: {%s}"},
+		} {
+			manifests := c.route + `
+---
+{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: main},
+  spec: {chart: {spec: {chart: ` + c.chart + `}}, values: {` + fmt.Sprintf(c.values, annotation) + `}}}`
+			if got := firstVerdict(t, manifests); got != want {
+				t.Errorf("the route is %s, want %s:\n%s", got, want, manifests)
 			}
 		}
 	}

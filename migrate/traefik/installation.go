@@ -120,6 +120,9 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 		service := additionalServices.Key(name)
 		isPrivate := framework.IsPrivate(service, noDefaultServiceType) || framework.IsPrivate(service.Key("spec"), noDefaultServiceType)
 		in.privateServices[strings.ToLower(name)] = isPrivate
+		if !isPrivate {
+			t.markIfServiceIsInternal(service)
+		}
 	}
 	in.get("providers.file.content") // marks the option as converted
 	t.readFile(in, values.Get("providers.file.content"))
@@ -149,7 +152,14 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 		if !in.privateServices["default"] {
 			// Either this Service is public, or nothing exposes Traefik. In the second case, ChartExposure makes all routes fail closed.
 			t.ChartExposure(values, service)
+			t.markIfServiceIsInternal(service)
 		}
+	}
+}
+
+func (t *translation) markIfServiceIsInternal(service framework.Field) {
+	for _, key := range []string{"annotations", "annotationsTCP", "annotationsUDP"} {
+		t.MarkIfInternal(service.Key(key))
 	}
 }
 
