@@ -99,7 +99,8 @@ type conversion struct {
 	appliedPolicies   map[*framework.Object]bool
 	// installations has one entry for each Gateway, because Envoy Gateway runs separate proxies for each. An entry records which access
 	// checks apply to all their routes.
-	installations  map[*framework.Gateway]*framework.Installation
+	installations map[*framework.Gateway]*framework.Installation
+	// configurations are those of Envoy Gateway itself that have a default EnvoyProxy.
 	configurations []framework.Field
 }
 

@@ -8,6 +8,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/gateway/foreign"
 	"headgate/migrate/framework"
 )
 
@@ -40,7 +41,7 @@ func (c conversion) envoyProxySpecsOf(g *framework.Gateway) (specs policyStack) 
 	if class != nil {
 		add(class.Get("spec.parametersRef"), class.Get("spec.parametersRef.namespace").Text())
 	}
-	if len(specs) > 0 && !mergesProxies(specs) {
+	if len(specs) > 0 && !slices.ContainsFunc(specs, mergesWithNext) {
 		return specs
 	}
 	for _, configuration := range c.configurations {
@@ -52,20 +53,23 @@ func (c conversion) envoyProxySpecsOf(g *framework.Gateway) (specs policyStack) 
 	return specs
 }
 
-func mergesProxies(specs policyStack) bool {
-	return slices.ContainsFunc(specs, func(spec framework.Field) bool { return cmp.Or(spec.Key("mergeType").Text(), "Replace") != "Replace" })
+func mergesWithNext(spec framework.Field) bool {
+	return cmp.Or(spec.Key("mergeType").Text(), "Replace") != "Replace"
 }
 
 // serviceMaps returns the maps that make up a field of envoyService, the most specific first. A merge keeps the keys of all of them.
 func serviceMaps(specs policyStack, name string) (all []framework.Field) {
-	if !mergesProxies(specs) {
-		return []framework.Field{specs.get(envoyServicePath + name)}
-	}
 	for _, spec := range specs {
-		all = append(all, spec.Get(envoyServicePath+name))
+		isReplacedClassProxy := len(all) > 0 && isEnvoyProxy(spec) && !mergesWithNext(specs[0])
+		if f := spec.Get(envoyServicePath + name); f.Exists() && !isReplacedClassProxy {
+			all = append(all, f)
+		}
 	}
 	return all
 }
+
+// isEnvoyProxy is false for a default, which is in a ConfigMap or a release.
+func isEnvoyProxy(spec framework.Field) bool { return spec.Object().Kind == "EnvoyProxy" }
 
 func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	specs := c.envoyProxySpecsOf(g)
@@ -73,7 +77,7 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		return
 	}
 	for _, spec := range specs {
-		if spec.Object().Kind == "EnvoyProxy" { // The rest of a ConfigMap or a release does not concern the Gateway.
+		if isEnvoyProxy(spec) { // The rest of a ConfigMap or a release does not concern the Gateway.
 			spec = spec.Object().Field
 		}
 		g.From = append(g.From, spec)
@@ -86,7 +90,7 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 				"loadBalancerSourceRanges, and convert again")
 	}
 	ranges := specs.get(envoyServicePath + "loadBalancerSourceRanges")
-	if len(ranges.Items()) > 0 {
+	if len(ranges.Items()) > 0 && !foreign.IsOpenAllowlist(framework.NetworksOf(ranges)) {
 		c.convertSourceRanges(ranges, g)
 	}
 	for _, patch := range serviceMaps(specs, "patch") {
@@ -98,7 +102,10 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		framework.ReportRestrictions(patch.Get("value.metadata.annotations"), ranges.Items())
 	}
 	annotatedIPs := ""
+	var overridden []string
 	for _, annotations := range serviceMaps(specs, "annotations") {
+		annotations = annotations.Without(overridden)
+		overridden = append(overridden, annotations.Keys()...)
 		framework.ReportRestrictions(annotations, ranges.Items())
 		annotatedIPs = cmp.Or(annotatedIPs, convertServiceAnnotations(g, annotations))
 	}

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strings"
 
 	"headgate/gateway/snapshot"
 )
@@ -63,8 +64,14 @@ func (c *Conversion) closeForBalancerRestrictions() {
 // ReportRestrictions reports and returns the annotations that limit the clients of a Service which the old gateway creates itself. ranges
 // are that Service's loadBalancerSourceRanges.
 func ReportRestrictions(annotations Field, ranges []Field) []Field {
-	restrictions := append(balancerRestrictionsIn(annotations, append(allSourceRangesIn(annotations), ranges...)),
-		SourceRangesIn(annotations)...)
+	restrictions := balancerRestrictionsIn(annotations, append(allSourceRangesIn(annotations), ranges...))
+	for _, name := range annotations.Keys() {
+		// Ranges under an unknown name may be a deny list, so they count even if they cover everyone.
+		if strings.HasSuffix(name, "source-ranges") && !isSourceRanges(name) {
+			restrictions = append(restrictions, annotations.Key(name))
+		}
+	}
+	restrictions = append(restrictions, SourceRangesIn(annotations)...)
 	for _, f := range restrictions {
 		f.FailClosed(balancerRestrictionAdvice)
 	}

@@ -57,6 +57,16 @@ func (f Field) Keys() []string {
 	return slices.Sorted(maps.Keys(entries))
 }
 
+// Without returns a view of a mapping that lacks some keys.
+func (f Field) Without(names []string) Field {
+	if entries, isMap := f.value.(Map); isMap {
+		entries = maps.Clone(entries)
+		maps.DeleteFunc(entries, func(name string, _ any) bool { return slices.Contains(names, name) })
+		f.value = entries
+	}
+	return f
+}
+
 func (f Field) Items() (items []Field) {
 	list, _ := f.value.([]any)
 	for i, value := range list {

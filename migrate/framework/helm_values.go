@@ -72,7 +72,7 @@ func (c *Conversion) Values() []Field {
 	return c.helmValues
 }
 
-// ValuesOfChart returns the inline values of each release of a chart. It is for a product that needs only single values, and so has no Charts.
+// ValuesOfChart returns the inline values of each release of a chart. It is for a product without Charts.
 func (c *Conversion) ValuesOfChart(name string) (all []Field) {
 	for _, source := range c.chartSources() {
 		if chartName(source.chart) == name {

@@ -81,6 +81,7 @@ func TestEveryPlaceOfAServiceAnnotationOfEnvoyGatewayIsRead(t *testing.T) {
 		"loxilb.io/mtls-frontend-mode: required":                                  report.Closed,
 		"service.beta.kubernetes.io/load-balancer-source-ranges: 198.51.100.0/24": report.Closed,
 		"service.beta.kubernetes.io/azure-allowed-ip-ranges: 198.51.100.0/24":     report.Closed,
+		"example.test/denied-source-ranges: 198.51.100.0/24":                      report.Closed,
 		"service.beta.kubernetes.io/azure-allowed-ip-ranges: 0.0.0.0/0":           report.Alike,
 		"service.beta.kubernetes.io/aws-load-balancer-scheme: internal":           report.Different,
 		"example.test/team: shop":                                                 report.Alike,
@@ -108,12 +109,15 @@ func TestEveryPlaceOfAServiceAnnotationOfEnvoyGatewayIsRead(t *testing.T) {
 
 func TestAnEnvoyProxyCountsOnlyWhereItApplies(t *testing.T) {
 	const private, internal = "type: ClusterIP", "annotations: {networking.gke.io/load-balancer-type: Internal}"
+	const external = "annotations: {networking.gke.io/load-balancer-type: External}"
 	otherController := strings.Replace(defaultProxy(private), `"envoyProxy:`, `"gateway: {controllerName: example.test/other}\nenvoyProxy:`, 1)
 	for manifests, want := range map[string]report.Level{
-		withoutOwnProxy() + defaultProxy(private):                              report.Closed,
-		behindEnvoyGateway("", "") + defaultProxy(private):                     report.Alike,
-		behindEnvoyGateway("", "annotations: {a: b}") + classProxy(internal):   report.Alike,
-		merging(behindEnvoyGateway("", "")) + classProxy("") + otherController: report.Alike,
+		withoutOwnProxy() + defaultProxy(private):                                     report.Closed,
+		behindEnvoyGateway("", "") + defaultProxy(private):                            report.Alike,
+		behindEnvoyGateway("", "annotations: {a: b}") + classProxy(internal):          report.Alike,
+		behindEnvoyGateway("", "annotations: {a: b}") + merging(classProxy(internal)): report.Alike,
+		merging(behindEnvoyGateway("", external)) + classProxy(internal):              report.Alike,
+		merging(behindEnvoyGateway("", "")) + classProxy("") + otherController:        report.Alike,
 	} {
 		if got := firstVerdict(t, manifests); got != want {
 			t.Errorf("the route is %s, want %s:\n%s", got, want, manifests)
@@ -122,6 +126,20 @@ func TestAnEnvoyProxyCountsOnlyWhereItApplies(t *testing.T) {
 	outputs := convertToText(t, withoutOwnProxy()+defaultProxy("loadBalancerSourceRanges: [192.0.2.0/24]"))
 	if policy := outputs["EdgePolicy shop/envoy-gateway-config"]; !strings.Contains(policy, `"allow":["192.0.2.0/24"]`) {
 		t.Errorf("the default's source ranges are not converted: %v", outputs)
+	}
+}
+
+func TestTheRangesOfADefaultEnvoyProxyBesideATrustedHop(t *testing.T) {
+	const oneHop = `
+---
+{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: ClientTrafficPolicy, metadata: {name: hop, namespace: shop},
+  spec: {targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: main}],
+    clientIPDetection: {xForwardedFor: {numTrustedHops: 1}}}}`
+	// Ranges that restrict are kept, and the hop is not trusted. Open ones leave the hop alone.
+	for ranges, want := range map[string]report.Level{"192.0.2.0/24": report.Different, "0.0.0.0/0": report.Alike} {
+		if got := firstVerdict(t, withoutOwnProxy()+oneHop+defaultProxy("loadBalancerSourceRanges: ["+ranges+"]")); got != want {
+			t.Errorf("with %s, the route is %s, want %s", ranges, got, want)
+		}
 	}
 }
 
