@@ -173,7 +173,11 @@ test("a standby names the host with the traffic, and a drain counts the open con
   await expect(card(page, "Edge hosts")).toContainText("no HTTP connection is open");
 
   await test.step("the failures of a host end when it loses the VIP", () =>
-    eventually(async () => expect(await gateway.command("status")).not.toContain("requests for site.example.com")));
+    eventually(async () => {
+      expect(await gateway.command("status")).not.toContain("requests for site.example.com");
+      await hurry(page);
+      expect(await card(page, "Attention").innerText()).not.toContain("connection-refused");
+    }));
 
   await eventually(async () => {
     expect(await second.request("site.example.com")).toBe(502);
