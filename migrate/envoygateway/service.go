@@ -24,6 +24,7 @@ func findConfigurations(c *framework.Conversion) (all []framework.Field) {
 	}
 	for _, values := range c.ValuesOfChart("gateway-helm") {
 		all = append(all, values.Get("config.envoyGateway"))
+		c.CloseForOverridesBelow(values, "config.envoyGateway.envoyProxy."+envoyServicePath)
 	}
 	return slices.DeleteFunc(all, func(f framework.Field) bool { return !f.Key("envoyProxy").Exists() })
 }
@@ -46,7 +47,8 @@ func (c conversion) envoyProxySpecsOf(g *framework.Gateway) (specs policyStack) 
 	}
 	for _, configuration := range c.configurations {
 		controller := cmp.Or(configuration.Get("gateway.controllerName").Text(), defaultController)
-		if class == nil || class.Get("spec.controllerName").Peek() == controller {
+		isPlaceholder := !strings.Contains(controller, "/") // The name of a controller is a domain with a path.
+		if class == nil || isPlaceholder || class.Get("spec.controllerName").Peek() == controller {
 			specs = append(specs, configuration.Key("envoyProxy"))
 		}
 	}

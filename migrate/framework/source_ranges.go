@@ -41,42 +41,29 @@ func (c *Conversion) reportUnreadHelmOverrides() {
 		return
 	}
 	for _, values := range c.Values() {
-		release := values.object
 		// Flux: search the text of the post-render patches for words that suggest an access restriction.
-		patches := release.Get("spec.postRenderers")
+		patches := values.object.Get("spec.postRenderers")
 		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")
 		if text := report.CompactJSON(patches.value); containsAny(text, accessWords) || mentionsBalancerRestriction(text) {
 			c.CloseAll(patches, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
 		}
-		// k3s: spec.set overrides single values.
-		for _, name := range release.Get("spec.set").Keys() {
-			f := release.Get("spec.set").Key(name)
-			c.reportUnreadChartValue(f, name, f.peekText(), "valuesContent")
-		}
-		// Argo CD: the Helm parameters of a source override single values.
-		for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) {
-			if !source.contains(values) { // An Application can have several sources, and values belongs to only one of them.
-				continue
-			}
-			for _, f := range append(source.Get("helm.parameters").Items(), source.Get("helm.fileParameters").Items()...) {
-				c.reportUnreadChartValue(f, f.Key("name").peekText(), f.Key("value").peekText(), "helm.valuesObject")
-			}
+		for _, o := range overridesOf(values) {
+			c.reportUnreadChartValue(o)
 		}
 	}
 }
 
-// supportedField names the field of the release that the migration does read, and to which the user should move the value.
-func (c *Conversion) reportUnreadChartValue(f Field, name, value, supportedField string) {
-	mayRestrictAccess := hasAnyPrefix(name, c.product.AccessControlValues) || isSourceRanges(name) || chartValueMayHideService(name, value) ||
-		mentionsBalancerRestriction(name)
+func (c *Conversion) reportUnreadChartValue(o helmOverride) {
+	mayRestrictAccess := hasAnyPrefix(o.name, c.product.AccessControlValues) || isSourceRanges(o.name) ||
+		chartValueMayHideService(o.name, o.value) || mentionsBalancerRestriction(o.name)
 	if mayRestrictAccess {
-		c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", supportedField)
+		c.closeForOverride(o)
 		return
 	}
-	if strings.HasPrefix(name, "global.") {
+	if strings.HasPrefix(o.name, "global.") {
 		return // k3s itself sets its image registry there, which is not worth a finding.
 	}
-	f.Differs("this value is not read; write it into %s, and convert again", supportedField)
+	o.field.Differs("this value is not read; write it into %s, and convert again", o.supportedField)
 }
 
 // allSourceRangesIn searches Services or charts' values recursively for lists of loadBalancerSourceRanges that are not empty.

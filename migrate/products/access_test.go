@@ -111,7 +111,17 @@ func TestAnEnvoyProxyCountsOnlyWhereItApplies(t *testing.T) {
 	const private, internal = "type: ClusterIP", "annotations: {networking.gke.io/load-balancer-type: Internal}"
 	const external = "annotations: {networking.gke.io/load-balancer-type: External}"
 	otherController := strings.Replace(defaultProxy(private), `"envoyProxy:`, `"gateway: {controllerName: example.test/other}\nenvoyProxy:`, 1)
+	unknownController := strings.Replace(otherController, "example.test/other", "${CONTROLLER}", 1)
+	withParameter := func(name string) string {
+		return withoutOwnProxy() + `
+---
+{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: eg},
+  spec: {source: {chart: gateway-helm, helm: {parameters: [{name: ` + name + `, value: ClusterIP}]}}}}`
+	}
 	for manifests, want := range map[string]report.Level{
+		withParameter("config.envoyGateway.envoyProxy.provider.kubernetes.envoyService.type"): report.Closed,
+		withParameter("service.type"):                                                 report.Alike,
+		merging(behindEnvoyGateway("", "")) + classProxy("") + unknownController:      report.Closed,
 		withoutOwnProxy() + defaultProxy(private):                                     report.Closed,
 		behindEnvoyGateway("", "") + defaultProxy(private):                            report.Alike,
 		behindEnvoyGateway("", "annotations: {a: b}") + classProxy(internal):          report.Alike,
