@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"headgate/test/kit/product"
 )
 
 // A session is a connection that sends a request every second for a few seconds. Unlike the other clients, it never connects again.
@@ -149,6 +147,7 @@ func (l *lab) connect(s *session) (net.Conn, error) {
 
 // fillTimeWait gives the owner the closed connections that a minute at busyRate leaves behind.
 func (l *lab) fillTimeWait() {
+	began := time.Now()
 	var opened atomic.Int32
 	var openers sync.WaitGroup
 	errs := make([]error, 8)
@@ -160,7 +159,10 @@ func (l *lab) fillTimeWait() {
 		})
 	}
 	openers.Wait()
-	product.Must(l.t, errors.Join(errs...))
+	if err := errors.Join(errs...); err != nil {
+		l.t.Fatalf("a connection has failed before the fault; see %s\n%v\nthe moves: %v",
+			l.saveEvidence(nil), err, l.moves.Events(l.t, l.busyAddress().Addr(), began))
+	}
 }
 
 func (l *lab) judgeApplications(sessions []session) {
