@@ -169,7 +169,7 @@ func (m *monitor) handlePacket(now time.Time, via ChannelName, p packet) {
 	}
 	ch := peer.channels[via]
 	if p.kind == kindResponse && m.isValidResponse(now, peer, p) {
-		if m.markAlive(now, peer, p.incarnation) {
+		if m.markAlive(now, peer, p) {
 			ch.recordPacket(now, p.sequence)
 			m.updatePublishedState(now, peer, p)
 		}
@@ -205,8 +205,8 @@ func (m *monitor) isValidResponse(now time.Time, peer *memberState, p packet) bo
 }
 
 // A TCP handshake includes a challenge, so it proves that the member is alive.
-func (m *monitor) handleHandshake(now time.Time, host string, incarnation uint64) {
-	if peer := m.members[host]; peer != nil && m.markAlive(now, peer, incarnation) {
+func (m *monitor) handleHandshake(now time.Time, response packet) {
+	if peer := m.members[response.from]; peer != nil && m.markAlive(now, peer, response) {
 		peer.channels[Session].LastReceived = now
 	}
 }
@@ -219,11 +219,12 @@ func (m *monitor) handleDialed(host string, incarnation uint64) {
 
 // markAlive handles a process's proof that it is alive, and reports whether that process now stands for the member. A running process
 // gives way only to one at the member's own address, because any other may be on a clone of its machine.
-func (m *monitor) markAlive(now time.Time, peer *memberState, incarnation uint64) bool {
+func (m *monitor) markAlive(now time.Time, peer *memberState, proof packet) bool {
+	incarnation := proof.incarnation
 	seemsAlive := peer.verdict == Up && !peer.sessionClosed && now.Sub(peer.lastHeard()) <= m.quietThreshold()
 	switch {
 	case incarnation == peer.incarnation:
-		m.confirmProcess(now, peer)
+		m.confirmProcess(now, peer, proof)
 	case incarnation == peer.dialedIncarnation:
 		m.acceptNewProcess(now, peer, incarnation)
 	case incarnation == peer.duplicate || slices.Contains(peer.pastIncarnations, incarnation):
@@ -242,11 +243,12 @@ func (m *monitor) markAlive(now time.Time, peer *memberState, incarnation uint64
 
 const twoProcesses = "two processes send heartbeats under this name: give each host a unique name"
 
-func (m *monitor) confirmProcess(now time.Time, peer *memberState) {
+func (m *monitor) confirmProcess(now time.Time, peer *memberState, proof packet) {
 	peer.sessionClosed = false
 	if peer.verdict == Up {
 		m.clearSuspicion(peer)
 	} else {
+		peer.storeState(proof) // The member may have taken VIPs meanwhile, so it must not return with its earlier state.
 		m.revokeVerdict(now, peer)
 	}
 	if peer.contender != 0 {
@@ -310,14 +312,18 @@ func (m *monitor) declareUp(now time.Time, peer *memberState, e Event) {
 
 func (m *monitor) updatePublishedState(now time.Time, peer *memberState, p packet) {
 	isFromAcceptedProcess := peer.verdict == Up && p.incarnation == peer.incarnation
-	if !isFromAcceptedProcess || p.sequence <= peer.stateSequence {
-		return
-	}
-	peer.stateSequence = p.sequence
-	if !bytes.Equal(p.state, peer.publishedState) {
-		peer.publishedState = p.state
+	if isFromAcceptedProcess && peer.storeState(p) {
 		m.emit(now, peer, Event{Kind: State, Reason: "published"})
 	}
+}
+
+func (peer *memberState) storeState(p packet) (hasChanged bool) {
+	if p.sequence <= peer.stateSequence {
+		return false
+	}
+	hasChanged = !bytes.Equal(p.state, peer.publishedState)
+	peer.stateSequence, peer.publishedState = p.sequence, p.state
+	return hasChanged
 }
 
 // handleSessionClosed records that the member's side has closed a TCP session, which is the first sign of a crash.

@@ -113,10 +113,14 @@ func (f *monitorFixture) wantEvents(situation, events string) {
 	}
 }
 
+func (f *monitorFixture) shakeHands(host string, incarnation uint64) {
+	f.handleHandshake(f.now, packet{kind: kindResponse, from: host, incarnation: incarnation})
+}
+
 // connect brings each host up, and discards the resulting events. It completes the handshake of a TCP session, which includes a challenge.
 func (f *monitorFixture) connect(hosts ...string) {
 	for _, h := range hosts {
-		f.handleHandshake(f.now, h, f.incarnationOf(h))
+		f.shakeHands(h, f.incarnationOf(h))
 	}
 	f.takeEvents()
 }
@@ -314,8 +318,8 @@ func TestCrashIsReportedUnlessTheMemberProvesToBeAlive(t *testing.T) {
 	}{
 		"no response":    {func(*monitorFixture) {}, "beta crashed"},
 		"a response":     {func(f *monitorFixture) { f.respond("beta", f.incarnationOf("beta")) }, ""},
-		"a new session":  {func(f *monitorFixture) { f.handleHandshake(f.now, "beta", f.incarnationOf("beta")) }, ""},
-		"a new process":  {func(f *monitorFixture) { f.handleHandshake(f.now, "beta", secondIncarnation) }, "beta up restarted"},
+		"a new session":  {func(f *monitorFixture) { f.shakeHands("beta", f.incarnationOf("beta")) }, ""},
+		"a new process":  {func(f *monitorFixture) { f.shakeHands("beta", secondIncarnation) }, "beta up restarted"},
 		"late heartbeat": {func(f *monitorFixture) { f.sendFrom("beta", UDP, kindHeartbeat) }, "beta crashed"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -355,7 +359,7 @@ func TestAFalseCrashIsCounted(t *testing.T) {
 	f.crash("beta")
 	f.now = f.now.Add(6 * time.Millisecond) // beta misses the 5 ms in which it could have proved that it is alive
 	f.confirmCrashes(f.now)
-	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
+	f.shakeHands("beta", f.incarnationOf("beta"))
 	f.wantEvents("dead and back", "beta crashed, beta up")
 	if s := f.status()[betaStatusIndex]; s.Crashes != 1 || s.FalseCrashes != 1 {
 		t.Errorf("counted %+v, want one false crash", s)
@@ -419,7 +423,7 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	// beta falls silent and restarts. Packets of its earlier process must then be ignored, however high their sequence number is.
 	f.advanceInSilence(time.Second)
 	f.takeEvents()
-	f.handleHandshake(f.now, "beta", secondIncarnation)
+	f.shakeHands("beta", secondIncarnation)
 	f.wantEvents("a new process", "beta up restarted")
 	newest.sequence = 1e9
 	f.handlePacket(f.now, UDP, newest)
@@ -464,20 +468,20 @@ func TestACloneDoesNotReplaceARunningProcess(t *testing.T) {
 
 func TestTheProcessAtTheMembersAddressReplacesACloneThatWasHeardFirst(t *testing.T) {
 	f := newMonitorFixture(t)
-	f.handleHandshake(f.now, "beta", secondIncarnation)
+	f.shakeHands("beta", secondIncarnation)
 	f.handleDialed("beta", f.incarnationOf("beta"))
-	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
-	f.handleHandshake(f.now, "beta", secondIncarnation)
+	f.shakeHands("beta", f.incarnationOf("beta"))
+	f.shakeHands("beta", secondIncarnation)
 	f.wantEvents("the clone, the original, the clone", "beta up, beta up restarted, beta clash")
 }
 
 func TestDuplicateHostNameIsReported(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
-	f.handleHandshake(f.now, "beta", secondIncarnation)
-	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
+	f.shakeHands("beta", secondIncarnation)
+	f.shakeHands("beta", f.incarnationOf("beta"))
 	f.wantEvents("a peer's name twice", "beta clash")
-	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
+	f.shakeHands("beta", f.incarnationOf("beta"))
 	f.wantEvents("the clash is reported only once", "")
 
 	// Another process uses this host's own name. Its heartbeat could be a replay, so the monitor only sends a challenge. A response with the
@@ -514,7 +518,7 @@ func TestASlowReaderGetsTheNewestStateAndEveryVerdict(t *testing.T) {
 	publish("alpha", "a")
 	publish("beta", "2")
 	f.sendFrom("beta", UDP, kindFarewell)
-	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
+	f.shakeHands("beta", f.incarnationOf("beta"))
 	publish("beta", "3")
 	// beta's state "2" has replaced "1" in the queue.
 	if got := string(f.events[0].State); got != "2" {
@@ -584,5 +588,30 @@ func TestUDPSufficesOnlyInALargeGroup(t *testing.T) {
 	f.advance(f.quietThreshold(), []ChannelName{Session}, "alpha")
 	if f.udpSuffices(f.now, "alpha") {
 		t.Error("TCP heartbeats are skipped although no UDP packet arrives")
+	}
+}
+
+// The speaker acts on each event. With the state from before the silence, it would take a second owner of its VIP for a standby.
+func TestAMemberReturnsWithItsCurrentState(t *testing.T) {
+	for name, prove := range map[string]func(f *monitorFixture, response packet){
+		"a response":  func(f *monitorFixture, response packet) { f.handlePacket(f.now, UDP, response) },
+		"a handshake": func(f *monitorFixture, response packet) { f.handleHandshake(f.now, response) },
+	} {
+		f := newMonitorFixture(t)
+		f.connect("beta")
+		heartbeat := packet{kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), sequence: 1, state: []byte("standby")}
+		f.handlePacket(f.now, UDP, heartbeat)
+		f.advanceInSilence(time.Second)
+		f.events, f.challenges = nil, nil
+		heartbeat.sequence, heartbeat.state = 2, []byte("owner")
+		f.handlePacket(f.now, UDP, heartbeat)
+
+		response := heartbeat
+		response.kind, response.to, response.sequence, response.nonce = kindResponse, "self", 3, f.challenges[0].nonce
+		prove(f, response)
+
+		if len(f.events) != 1 || f.events[0].Kind != Up || string(f.events[0].State) != "owner" {
+			t.Errorf("%s has caused the events %+v, want one Up with the state \"owner\"", name, f.events)
+		}
 	}
 }

@@ -59,6 +59,7 @@ type session struct {
 	remoteIP    netip.Addr // the remote IP; the port is omitted because it changes with every connection
 	host        string     // the member's name; empty for an accepted connection until its handshake is done
 	incarnation uint64
+	proof       packet // the response that has ended the handshake
 	dialed      bool
 	idleNanos   atomic.Int64 // the time since the last packet; each heartbeat round adds one interval
 }
@@ -205,6 +206,7 @@ func (d *Detector) awaitResponse(s *session, nonce [nonceBytes]byte) error {
 		if answersChallenge && isExpectedSender {
 			s.host = p.from
 			s.incarnation = p.incarnation
+			s.proof = p
 			return nil
 		}
 	}
@@ -329,7 +331,7 @@ func (d *Detector) addSession(now time.Time, s *session) {
 	if s.dialed {
 		d.monitor.handleDialed(s.host, s.incarnation)
 	}
-	d.monitor.handleHandshake(now, s.host, s.incarnation)
+	d.monitor.handleHandshake(now, s.proof)
 	d.sendSession(s, outgoing{kind: kindHeartbeat})
 }
 
