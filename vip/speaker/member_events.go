@@ -150,5 +150,9 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 		if vip.state == Active && after.Claim != claimActive && after.Term >= vip.term {
 			vip.rivals.noteStandby(peer.host)
 		}
+		// When a partition ends, the members return one after the other, and a later one may own the VIP too.
+		if vip.state == Active && m.hasSilentMember() {
+			vip.announcements.keepQuiet(peer.aliveChangedAt, returnWithin)
+		}
 	}
 }

@@ -137,6 +137,37 @@ func TestTheWinnerAttractsNoClientsBeforeItHasTheirFlows(t *testing.T) {
 	}
 }
 
+// A busy host misses the response to its quick probe, so that cannot be the only guard while the members return one after the other.
+func TestAReturningOwnerAwaitsAllMembers(t *testing.T) {
+	first, n := seedRange(t)
+	for seed := first; seed < first+n; seed++ {
+		for _, loserDies := range []bool{false, true} {
+			sim := startGroupWithSeed(t, seed, 3, newVIP("192.0.2.10", noPreempt))
+			for _, h := range sim.hosts { // Each standby is then draining, like a rival that has given way.
+				h.flowCopyTime, h.probeDelay = 200*time.Millisecond, 2*checkTimeout
+				sim.moveTo(sim.hostAfter(sim.owner()))
+				sim.run(time.Second)
+			}
+			winner := sim.owner()
+			winner.cutOffFor(sim.randomDuration(time.Second, longestHarmlessPause))
+			loser := sim.clientsHost()
+			if loserDies {
+				loser.powerOff()
+				sim.runUntil("the clients return", 250*time.Millisecond, func() bool { return sim.clientsHost() == winner })
+				continue
+			}
+			loser.heartbeatsTo[winner.index] = false
+			sim.after(30*time.Millisecond, func() { loser.heartbeatsTo[winner.index] = true })
+			sim.runChecking(time.Second, func() {
+				if loser.isOwner(sim.vips[0]) {
+					sim.wantClientsAt(loser)
+				}
+			})
+			sim.wantClientsAt(winner)
+		}
+	}
+}
+
 // A link that has just come back often fails again. So a rival's silence must not end the quiet, although the rival may have died.
 func TestASecondFaultWhileTwoOwnersResolveTheirConflict(t *testing.T) {
 	for name, check := range map[string]func(sim *simulation, winner, loser *simHost){

@@ -26,6 +26,8 @@ const (
 	conflictQuiet = 2 * time.Second
 	// noticeWithin is the time that a rival gets to hear this host. If it announces the VIP later, it does not keep quiet.
 	noticeWithin = 250 * time.Millisecond
+	// returnWithin is the time that the other silent members get to return after the first. It covers a heartbeat and a challenge.
+	returnWithin = 100 * time.Millisecond
 	// deafRivalTimeout is how long this host waits for a rival that should give way. That host probably gets no heartbeats from this one, so
 	// this host then gives way instead.
 	deafRivalTimeout = 3 * time.Second

@@ -48,6 +48,7 @@ type simHost struct {
 	isCutOff bool // no frame reaches the host or leaves it, although it has a carrier
 	// flowCopyTime is how long the host needs to copy its flows to a host that it has begun to hear.
 	flowCopyTime time.Duration
+	probeDelay   time.Duration // how late a busy host reads the responses to its probes
 	conflictsWon int
 
 	grade grade.Assessment // survives a restart, because it comes from the separate daemon

@@ -138,7 +138,7 @@ func (h *simHost) simulateProbe(p probe) {
 					if h.sim.chance(h.sim.lossProbability) {
 						continue // The response is lost.
 					}
-					delay := h.sim.randomDuration(20*time.Microsecond, time.Millisecond)
+					delay := h.probeDelay + h.sim.randomDuration(20*time.Microsecond, time.Millisecond)
 					h.sim.after(delay, func() { finish([]probeResponse{{address: a, hardware: other.mac}}) })
 				}
 			}
