@@ -38,7 +38,7 @@ func Product() framework.Product {
 				Note: "a policy's reference to another namespace fails closed unless the input has its ReferenceGrant",
 			},
 			{
-				From: "EnvoyProxy `envoyService`", To: "`addresses`, annotations of external-dns, `clients`",
+				From: "EnvoyProxy `envoyService`, also merged or as the default", To: "`addresses`, annotations of external-dns, `clients`",
 				Note: "pods, logs and telemetry are left out. One that is named, but not in the input, fails closed",
 			},
 			{
@@ -107,7 +107,7 @@ type conversion struct {
 func convert(base *framework.Conversion) {
 	c := conversion{
 		Conversion: base, appliedPolicies: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{},
-		configurations: findConfigurations(base),
+		configurations: readConfigurations(base),
 	}
 	c.trustedProxyCIDRs = c.chooseTrustedProxies()
 	for _, o := range c.Objects("EnvoyProxy") {

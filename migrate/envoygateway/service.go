@@ -17,14 +17,14 @@ const (
 	defaultController = "gateway.envoyproxy.io/gatewayclass-controller"
 )
 
-// findConfigurations returns Envoy Gateway's own configurations that have a default EnvoyProxy.
-func findConfigurations(c *framework.Conversion) (all []framework.Field) {
+// readConfigurations returns Envoy Gateway's own configurations that have a default EnvoyProxy, and reports what it cannot read of them.
+func readConfigurations(c *framework.Conversion) (all []framework.Field) {
 	for _, configMap := range c.Objects("ConfigMap") {
 		all = append(all, configMap.Get("data").Key("envoy-gateway.yaml").YAML())
 	}
 	for _, values := range c.ValuesOfChart("gateway-helm") {
 		all = append(all, values.Get("config.envoyGateway"))
-		c.CloseForOverridesBelow(values, "config.envoyGateway.envoyProxy."+envoyServicePath)
+		c.ReportOverridesBelow(values, "config.envoyGateway.envoyProxy."+envoyServicePath)
 	}
 	return slices.DeleteFunc(all, func(f framework.Field) bool { return !f.Key("envoyProxy").Exists() })
 }

@@ -1,6 +1,10 @@
 package framework
 
-import "strings"
+import (
+	"strings"
+
+	"headgate/migrate/report"
+)
 
 // helmOverride is a single value that a release sets beside its values, as with Helm's --set. The migration does not apply it.
 type helmOverride struct {
@@ -28,16 +32,51 @@ func overridesOf(values Field) (all []helmOverride) {
 	return all
 }
 
-// CloseForOverridesBelow closes all routes if a release overrides single values whose names have this prefix. A live cluster is exempt,
-// because it has the rendered objects.
-func (c *Conversion) CloseForOverridesBelow(values Field, prefix string) {
-	for _, o := range overridesOf(values) {
-		if strings.HasPrefix(o.name, prefix) && !c.ReadsCluster() {
-			c.closeForOverride(o)
+func chartValueMayHideService(name, value string) bool {
+	isClusterOnly := strings.HasSuffix(name, ".type") && value == "ClusterIP"
+	isDisabled := containsAny(name, []string{"service.enabled", "service.create"}) && value == "false"
+	return isClusterOnly || isDisabled || strings.HasSuffix(name, ".loadBalancerClass")
+}
+
+// If an unread Helm override may restrict access, all routes fail closed.
+func (c *Conversion) reportUnreadHelmOverrides() {
+	if c.RunsInCluster() { // A live cluster has the rendered objects.
+		return
+	}
+	for _, values := range c.Values() {
+		// Flux: search the text of the post-render patches for words that suggest an access restriction.
+		patches := values.object.Get("spec.postRenderers")
+		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")
+		if text := report.CompactJSON(patches.value); containsAny(text, accessWords) || mentionsBalancerRestriction(text) {
+			c.CloseAll(patches, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
+		}
+		for _, o := range overridesOf(values) {
+			c.reportUnreadChartValue(o)
 		}
 	}
 }
 
-func (c *Conversion) closeForOverride(o helmOverride) {
-	c.CloseAll(o.field, "this value is not read, and may restrict access; write it into %s, and convert again", o.supportedField)
+func (c *Conversion) reportUnreadChartValue(o helmOverride) {
+	mayRestrictAccess := hasAnyPrefix(o.name, c.product.AccessControlValues) || isSourceRanges(o.name) ||
+		chartValueMayHideService(o.name, o.value) || mentionsBalancerRestriction(o.name)
+	if mayRestrictAccess {
+		c.CloseAll(o.field, "this value is not read, and may restrict access; write it into %s, and convert again", o.supportedField)
+		return
+	}
+	if strings.HasPrefix(o.name, "global.") {
+		return // k3s itself sets its image registry there, which is not worth a finding.
+	}
+	o.field.Differs("this value is not read; write it into %s, and convert again", o.supportedField)
+}
+
+// ReportOverridesBelow reports a release's overrides whose names have this prefix, for a product without Charts.
+func (c *Conversion) ReportOverridesBelow(values Field, prefix string) {
+	if c.ReadsCluster() { // A live cluster has the rendered objects.
+		return
+	}
+	for _, o := range overridesOf(values) {
+		if strings.HasPrefix(o.name, prefix) {
+			c.reportUnreadChartValue(o)
+		}
+	}
 }

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"headgate/gateway/foreign"
-	"headgate/migrate/report"
 )
 
 // The old gateway (the "product") may be protected outside its routes, for example by loadBalancerSourceRanges: [10.0.0.0/8] on its
@@ -27,43 +26,6 @@ const AzureRangesAnnotation = "service.beta.kubernetes.io/azure-allowed-ip-range
 
 func isSourceRanges(name string) bool {
 	return containsAny(name, []string{"loadBalancerSourceRanges", "load-balancer-source-ranges", path.Base(AzureRangesAnnotation)})
-}
-
-func chartValueMayHideService(name, value string) bool {
-	isClusterOnly := strings.HasSuffix(name, ".type") && value == "ClusterIP"
-	isDisabled := containsAny(name, []string{"service.enabled", "service.create"}) && value == "false"
-	return isClusterOnly || isDisabled || strings.HasSuffix(name, ".loadBalancerClass")
-}
-
-// If an unread Helm override may restrict access, all routes fail closed.
-func (c *Conversion) reportUnreadHelmOverrides() {
-	if c.RunsInCluster() { // A live cluster has the rendered objects.
-		return
-	}
-	for _, values := range c.Values() {
-		// Flux: search the text of the post-render patches for words that suggest an access restriction.
-		patches := values.object.Get("spec.postRenderers")
-		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")
-		if text := report.CompactJSON(patches.value); containsAny(text, accessWords) || mentionsBalancerRestriction(text) {
-			c.CloseAll(patches, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
-		}
-		for _, o := range overridesOf(values) {
-			c.reportUnreadChartValue(o)
-		}
-	}
-}
-
-func (c *Conversion) reportUnreadChartValue(o helmOverride) {
-	mayRestrictAccess := hasAnyPrefix(o.name, c.product.AccessControlValues) || isSourceRanges(o.name) ||
-		chartValueMayHideService(o.name, o.value) || mentionsBalancerRestriction(o.name)
-	if mayRestrictAccess {
-		c.closeForOverride(o)
-		return
-	}
-	if strings.HasPrefix(o.name, "global.") {
-		return // k3s itself sets its image registry there, which is not worth a finding.
-	}
-	o.field.Differs("this value is not read; write it into %s, and convert again", o.supportedField)
 }
 
 // allSourceRangesIn searches Services or charts' values recursively for lists of loadBalancerSourceRanges that are not empty.

@@ -120,6 +120,7 @@ func TestAnEnvoyProxyCountsOnlyWhereItApplies(t *testing.T) {
 	}
 	for manifests, want := range map[string]report.Level{
 		withParameter("config.envoyGateway.envoyProxy.provider.kubernetes.envoyService.type"): report.Closed,
+		withParameter("config.envoyGateway.envoyProxy.provider.kubernetes.envoyService.name"): report.Alike,
 		withParameter("service.type"):                                                 report.Alike,
 		merging(behindEnvoyGateway("", "")) + classProxy("") + unknownController:      report.Closed,
 		withoutOwnProxy() + defaultProxy(private):                                     report.Closed,
