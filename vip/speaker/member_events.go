@@ -152,7 +152,7 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 		}
 		// When a partition ends, the members return one after the other, and a later one may own the VIP too.
 		if vip.state == Active && m.hasSilentMember() {
-			vip.announcements.keepQuiet(peer.aliveChangedAt, returnWithin)
+			vip.announcements.keepQuiet(peer.aliveChangedAt, m.returnWithin())
 		}
 	}
 }

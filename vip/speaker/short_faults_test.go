@@ -168,6 +168,23 @@ func TestAReturningOwnerAwaitsAllMembers(t *testing.T) {
 	}
 }
 
+func TestAFlappingMemberCannotSilenceAnOwner(t *testing.T) {
+	for _, detection := range []time.Duration{30 * time.Millisecond, 150 * time.Millisecond, time.Minute} {
+		sim := startGroup(t, 3, newVIP("192.0.2.10", noPreempt))
+		owner := sim.owner()
+		flapping := sim.hostAfter(owner)
+		sim.hostAfter(flapping).powerOff()
+		sim.run(time.Second)
+		m := owner.machine
+		m.Timing.Detection = detection
+		m.handleMemberEvent(owner.clock(), MemberEvent{Host: flapping.name, Kind: MemberSilent})
+		m.handleMemberEvent(owner.clock(), MemberEvent{Host: flapping.name, Kind: MemberHeard, State: flapping.publishedState})
+		if held := m.vipStates[0].announcements.quietUntil.Sub(owner.clock()); held <= 0 || held >= detection || held > noticeWithin {
+			t.Errorf("with a detection in %s, a return holds the announcements back for %s", detection, held)
+		}
+	}
+}
+
 // A link that has just come back often fails again. So a rival's silence must not end the quiet, although the rival may have died.
 func TestASecondFaultWhileTwoOwnersResolveTheirConflict(t *testing.T) {
 	for name, check := range map[string]func(sim *simulation, winner, loser *simHost){

@@ -26,8 +26,6 @@ const (
 	conflictQuiet = 2 * time.Second
 	// noticeWithin is the time that a rival gets to hear this host. If it announces the VIP later, it does not keep quiet.
 	noticeWithin = 250 * time.Millisecond
-	// returnWithin is the time that the other silent members get to return after the first. It covers a heartbeat and a challenge.
-	returnWithin = 100 * time.Millisecond
 	// deafRivalTimeout is how long this host waits for a rival that should give way. That host probably gets no heartbeats from this one, so
 	// this host then gives way instead.
 	deafRivalTimeout = 3 * time.Second
@@ -134,6 +132,10 @@ func (m *machine) noteRivalGone(vip *vipState, peer *member, now time.Time) {
 	}
 	vip.announcements.restartSeries(now)
 }
+
+// returnWithin is the time that the other silent members get to return after the first, by default two heartbeats. It is shorter than the
+// detection, so a member that keeps leaving and returning cannot hold announcements back for good.
+func (m *machine) returnWithin() time.Duration { return min(m.Timing.Detection*2/3, noticeWithin) }
 
 func (m *machine) hasRival(vip *vipState, now time.Time) bool {
 	liveRival, _ := m.strongestLiveOwner(vip)
