@@ -24,9 +24,15 @@ func readConfigurations(c *framework.Conversion) (all []framework.Field) {
 	}
 	for _, values := range c.ValuesOfChart("gateway-helm") {
 		all = append(all, values.Get("config.envoyGateway"))
-		c.ReportOverridesBelow(values, "config.envoyGateway.envoyProxy."+envoyServicePath)
+		c.ReportOverridesBelow(values, "config.envoyGateway.envoyProxy."+envoyServicePath, mayRestrictService)
 	}
 	return slices.DeleteFunc(all, func(f framework.Field) bool { return !f.Key("envoyProxy").Exists() })
+}
+
+// mayRestrictService judges a single value below envoyService.
+func mayRestrictService(name, value string) bool {
+	mayBePrivate := name == "type" && value != "LoadBalancer" && value != "NodePort"
+	return mayBePrivate || strings.HasPrefix(name, "patch") || strings.HasSuffix(name, "source-ranges")
 }
 
 // envoyProxySpecsOf returns the specs of the EnvoyProxies that configure a Gateway: the one that the Gateway names, the one that its

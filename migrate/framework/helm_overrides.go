@@ -56,27 +56,38 @@ func (c *Conversion) reportUnreadHelmOverrides() {
 	}
 }
 
-func (c *Conversion) reportUnreadChartValue(o helmOverride) {
-	mayRestrictAccess := hasAnyPrefix(o.name, c.product.AccessControlValues) || isSourceRanges(o.name) ||
-		chartValueMayHideService(o.name, o.value) || mentionsBalancerRestriction(o.name)
-	if mayRestrictAccess {
-		c.CloseAll(o.field, "this value is not read, and may restrict access; write it into %s, and convert again", o.supportedField)
-		return
-	}
-	if strings.HasPrefix(o.name, "global.") {
-		return // k3s itself sets its image registry there, which is not worth a finding.
-	}
-	o.field.Differs("this value is not read; write it into %s, and convert again", o.supportedField)
+const (
+	unreadOverride    = "this value is not read; write it into %s, and convert again"
+	unreadRestriction = "this value is not read, and may restrict access; write it into %s, and convert again"
+)
+
+func (c *Conversion) mayRestrictAccess(o helmOverride) bool {
+	return hasAnyPrefix(o.name, c.product.AccessControlValues) || isSourceRanges(o.name) || chartValueMayHideService(o.name, o.value) ||
+		mentionsBalancerRestriction(o.name)
 }
 
-// ReportOverridesBelow reports a release's overrides whose names have this prefix, for a product without Charts.
-func (c *Conversion) ReportOverridesBelow(values Field, prefix string) {
+func (c *Conversion) reportUnreadChartValue(o helmOverride) {
+	switch {
+	case c.mayRestrictAccess(o):
+		c.CloseAll(o.field, unreadRestriction, o.supportedField)
+	case !strings.HasPrefix(o.name, "global."): // k3s itself sets its image registry there, which is not worth a finding.
+		o.field.Differs(unreadOverride, o.supportedField)
+	}
+}
+
+// ReportOverridesBelow is for a product without Charts, whose values below prefix concern all routes. mayRestrict adds the product's own
+// reasons to fail closed, and gets a name without the prefix.
+func (c *Conversion) ReportOverridesBelow(values Field, prefix string, mayRestrict func(name, value string) bool) {
 	if c.ReadsCluster() { // A live cluster has the rendered objects.
 		return
 	}
 	for _, o := range overridesOf(values) {
-		if strings.HasPrefix(o.name, prefix) {
-			c.reportUnreadChartValue(o)
+		switch name, isBelow := strings.CutPrefix(o.name, prefix); {
+		case !isBelow:
+		case mayRestrict(name, o.value) || c.mayRestrictAccess(o):
+			c.CloseAll(o.field, unreadRestriction, o.supportedField)
+		default:
+			c.DifferAll(o.field, unreadOverride, o.supportedField)
 		}
 	}
 }

@@ -112,6 +112,7 @@ func TestAnEnvoyProxyCountsOnlyWhereItApplies(t *testing.T) {
 	const external = "annotations: {networking.gke.io/load-balancer-type: External}"
 	otherController := strings.Replace(defaultProxy(private), `"envoyProxy:`, `"gateway: {controllerName: example.test/other}\nenvoyProxy:`, 1)
 	unknownController := strings.Replace(otherController, "example.test/other", "${CONTROLLER}", 1)
+	const service = "config.envoyGateway.envoyProxy.provider.kubernetes.envoyService."
 	withParameter := func(name string) string {
 		return withoutOwnProxy() + `
 ---
@@ -119,16 +120,20 @@ func TestAnEnvoyProxyCountsOnlyWhereItApplies(t *testing.T) {
   spec: {source: {chart: gateway-helm, helm: {parameters: [{name: ` + name + `, value: ClusterIP}]}}}}`
 	}
 	for manifests, want := range map[string]report.Level{
-		withParameter("config.envoyGateway.envoyProxy.provider.kubernetes.envoyService.type"): report.Closed,
-		withParameter("config.envoyGateway.envoyProxy.provider.kubernetes.envoyService.name"): report.Alike,
-		withParameter("service.type"):                                                 report.Alike,
-		merging(behindEnvoyGateway("", "")) + classProxy("") + unknownController:      report.Closed,
-		withoutOwnProxy() + defaultProxy(private):                                     report.Closed,
-		behindEnvoyGateway("", "") + defaultProxy(private):                            report.Alike,
-		behindEnvoyGateway("", "annotations: {a: b}") + classProxy(internal):          report.Alike,
-		behindEnvoyGateway("", "annotations: {a: b}") + merging(classProxy(internal)): report.Alike,
-		merging(behindEnvoyGateway("", external)) + classProxy(internal):              report.Alike,
-		merging(behindEnvoyGateway("", "")) + classProxy("") + otherController:        report.Alike,
+		withParameter(service + "type"):                                                report.Closed,
+		withParameter(service + "patch.value.0.value"):                                 report.Closed,
+		withParameter(service + "annotations.allowed-source-ranges"):                   report.Closed,
+		withParameter(service + "name"):                                                report.Different,
+		strings.Replace(withParameter(service+"type"), "ClusterIP", "'${TYPE}'", 1):    report.Closed,
+		strings.Replace(withParameter(service+"type"), "ClusterIP", "LoadBalancer", 1): report.Different,
+		withParameter("service.type"):                                                  report.Alike,
+		merging(behindEnvoyGateway("", "")) + classProxy("") + unknownController:       report.Closed,
+		withoutOwnProxy() + defaultProxy(private):                                      report.Closed,
+		behindEnvoyGateway("", "") + defaultProxy(private):                             report.Alike,
+		behindEnvoyGateway("", "annotations: {a: b}") + classProxy(internal):           report.Alike,
+		behindEnvoyGateway("", "annotations: {a: b}") + merging(classProxy(internal)):  report.Alike,
+		merging(behindEnvoyGateway("", external)) + classProxy(internal):               report.Alike,
+		merging(behindEnvoyGateway("", "")) + classProxy("") + otherController:         report.Alike,
 	} {
 		if got := firstVerdict(t, manifests); got != want {
 			t.Errorf("the route is %s, want %s:\n%s", got, want, manifests)
