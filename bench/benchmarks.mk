@@ -11,7 +11,7 @@ REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 res
 
 bench-programs: ## build everything that bench-report runs
 	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster testflannel bin/headgate-1.1
+	@$(MAKE) build testcluster testflannel bin/headgate-1.2
 	$(GO_ENV) go build -ldflags '-s -w' -o build/bench-programs/ $(addprefix ./,$(wildcard $(addprefix bench/,$(REPORT_PROGRAMS))))
 	@for program in build/bench-programs/*; do cp -f "$$program" "bin/bench-$${program##*/}"; done
 
@@ -36,14 +36,14 @@ bench-tail-latency: ## measure p99.9 during scrapes and endpoint changes, beside
 	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
 	@bin/bench-cpu -scenario tail-latency
 
-bench-scrape: ## measure the CPU time of a Prometheus scrape, beside release 1.1 (root; QUICK=1: short)
+bench-scrape: ## measure the CPU time of a Prometheus scrape, beside release 1.2 (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
-	@$(MAKE) build bin/headgate-1.1
+	@$(MAKE) build bin/headgate-1.2
 	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
 	@bin/bench-cpu -scenario scrape
 
-bin/headgate-1.1:
-	@scripts/build-release.sh 6ceb46cf6a7dd5f0c424d0874a56a9aaeb7cba98 1.1.0 $@
+bin/headgate-1.2:
+	@scripts/build-release.sh af3cb985bdbceec52ae21d11bfd7e5c370d0cf3e 1.2.0 $@
 
 bench-memory: ## measure the memory for 200 routes, beside HAProxy and Traefik with keepalived (root; QUICK=1: short)
 	@scripts/install-deps.sh bench

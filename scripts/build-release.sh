@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the headgate binary of an earlier commit from this repository's history, so that a test or a benchmark can compare with it.
-# It does nothing if the output file exists. Example: scripts/build-release.sh 6ceb46cf6 1.1.0 bin/headgate-1.1
+# It does nothing if the output file exists. Example: scripts/build-release.sh af3cb985b 1.2.0 bin/headgate-1.2
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -56,7 +56,7 @@ func main() {
 	nginx := stage.Binary{
 		Flag: "nginx", Default: "/usr/sbin/nginx", Usage: "the `binary` of nginx or OpenResty, for both sides", Path: &opts.nginx,
 	}
-	release := stage.Binary{Flag: "release", Default: "bin/headgate-1.1", Usage: "the `binary` of release 1.1", Path: &opts.release}
+	release := stage.Binary{Flag: "release", Default: "bin/headgate-1.2", Usage: "the `binary` of release 1.2", Path: &opts.release}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-cpu", CorePolicy: stage.ReserveLastCore, Binaries: []stage.Binary{stage.Headgate(&opts.binary), nginx, release},
 		Flags: func(flags *flag.FlagSet) {

@@ -31,7 +31,7 @@ func TestFilesOfReleases(t *testing.T) {
 		if got := record.NamespaceShares["default"]["blue"].Weight; got != 70 {
 			t.Errorf("blue has the weight %d in the namespace default, want 70", got)
 		}
-		wantServices := map[samples.Release]int{"0.4": 2, "0.5": 4, "0.6": 3, "0.7": 3, "1.0": 3, "1.1": 3}[release]
+		wantServices := map[samples.Release]int{"0.4": 2, "0.5": 4, "0.6": 3, "0.7": 3, "1.0": 3, "1.1": 3, "1.2": 3}[release]
 		for _, cluster := range []string{"blue", "green"} {
 			watcher := clusterWatcher{folder: watcherFolder(stateDir, cluster)}
 			endpointsFile := watcher.cacheFile()

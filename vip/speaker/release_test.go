@@ -50,8 +50,6 @@ func TestStatesOfThePreviousRelease(t *testing.T) {
 		if got, err := decode(sample); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: decoded %+v, %v; want %+v", label, got, err, want)
 		}
-		const flagsOffset, reservedFlag = 1, 1 << 4 // The previous release sets this bit, and ignores it.
-		sample[flagsOffset] &^= reservedFlag
 		if got := want.encode(); !bytes.Equal(got, sample) {
 			t.Errorf("%s: encoded %q, but the previous release expects %q", label, got, sample)
 		}

@@ -1,7 +1,6 @@
 package luapush
 
 import (
-	"bytes"
 	"encoding/json"
 	"testing"
 
@@ -11,9 +10,7 @@ import (
 // An upgrade leaves nginx running, so the new daemon talks to the Lua code of the earlier release until the next reload.
 func TestResponsesOfThePreviousRelease(t *testing.T) {
 	file := samples.Previous.Path("responses.txt")
-	// The previous release sends storedChecks, which no daemon since then reads.
-	state := samples.Messages(t, file, "state")[0]
-	samples.Decode[State](t, bytes.Replace(state, []byte(`,"storedChecks":true`), nil, 1))
+	samples.DecodeMessages[State](t, file, "state")
 	samples.DecodeMessages[Resources](t, file, "resources")
 	samples.DecodeMessages[LoadedFiles](t, file, "files")
 	samples.DecodeMessages[UpstreamPeers](t, file, "peers")

@@ -60,6 +60,10 @@ const release10 = "testdata/1.0"
 // route /new has set new-format-cookie. The folder gateway-api is from a host that read a real API server.
 const release11 = "testdata/1.1"
 
+// release12 holds the files of release 1.2. Its host took over release11 in the same way. It held no VIP, so addresses.json and flows.json
+// are copies.
+const release12 = "testdata/1.2"
+
 var (
 	sample04 = policySample{
 		dir: release04, recordedAt: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC), hosts: 16, routes: 21, gossipKeyID: "be0166d0",
@@ -88,10 +92,14 @@ var (
 			"new-format-cookie": "http://192.0.2.28:81/new",
 		},
 	}
+	sample12 = policySample{
+		dir: release12, recordedAt: sample06.recordedAt, hosts: 19, routes: 35, furtherRules: 8, gossipKeyID: sample06.gossipKeyID,
+		sessionCookies: sample11.sessionCookies, hasLogout: true,
+	}
 )
 
 func forEachPolicySample(t *testing.T, check func(policySample, *testing.T)) {
-	for _, sample := range []policySample{sample03, sample04, sample05, sample06, sample07, sample10, sample11} {
+	for _, sample := range []policySample{sample03, sample04, sample05, sample06, sample07, sample10, sample11, sample12} {
 		t.Run(filepath.Base(sample.dir), func(t *testing.T) {
 			t.Parallel()
 			check(sample, t)

@@ -18,9 +18,9 @@ import (
 // of libraries, which an update can change without any error from the compiler.
 func TestTheSameManifestsGiveTheBytesOfThePreviousRelease(t *testing.T) {
 	t.Parallel()
-	h := sample11.newHost(t)
+	h := sample12.newHost(t)
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
-	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release11+"/manifests")))
+	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release12+"/manifests")))
 	rewritten := map[string][]byte{}
 	for _, name := range []string{"/gateway-api.yaml", "/sessions.yaml"} {
 		stored := read(t, h.lastGoodPath(sampleManifests+name))
@@ -33,7 +33,7 @@ func TestTheSameManifestsGiveTheBytesOfThePreviousRelease(t *testing.T) {
 	product.Must(t, os.Remove(h.statePath("served.json")))
 	h.start(t)
 
-	want := samples.Decode[served.Memory](t, read(t, release11+"/state/served.json"))
+	want := samples.Decode[served.Memory](t, read(t, release12+"/state/served.json"))
 	product.Eventually(t, func() error {
 		var got served.Memory
 		text, _ := os.ReadFile(h.statePath("served.json"))
@@ -50,7 +50,7 @@ func TestTheSameManifestsGiveTheBytesOfThePreviousRelease(t *testing.T) {
 }
 
 func TestLastGoodVersionsKeepTheirBytes(t *testing.T) {
-	sample := bytes.TrimSpace(read(t, release11+"/state/last-good.json"))
+	sample := bytes.TrimSpace(read(t, release12+"/state/last-good.json"))
 	if !bytes.Contains(sample, []byte(`"sessionName":"basket"`)) {
 		t.Fatal("the sample has no route with a named session")
 	}

@@ -12,16 +12,16 @@ import (
 type Release string
 
 // Previous is the latest release. Only its messages have samples, because no older release runs beside today's code.
-const Previous Release = "1.1"
+const Previous Release = "1.2"
 
 // The tests build the previous release from its commit. The version is the one that such a build reports.
 const (
-	PreviousCommit  = "6ceb46cf6a7dd5f0c424d0874a56a9aaeb7cba98"
-	PreviousVersion = "1.1.0+1799186055.g6ceb46cf6a7d"
+	PreviousCommit  = "af3cb985bdbceec52ae21d11bfd7e5c370d0cf3e"
+	PreviousVersion = "1.2.0+1799484601.gaf3cb985bdbc"
 )
 
 // releases starts at 0.4, because the earlier releases have samples of only some files.
-func releases() []Release { return []Release{"0.4", "0.5", "0.6", "0.7", "1.0", Previous} }
+func releases() []Release { return []Release{"0.4", "0.5", "0.6", "0.7", "1.0", "1.1", Previous} }
 
 // ForEachRelease runs check as a subtest for every release that has a complete set of stored files.
 func ForEachRelease(t *testing.T, check func(*testing.T, Release)) {

@@ -1,7 +1,7 @@
 // Package samples checks that today's code understands the messages and files of a released version.
 //
 // A sample is a file or a message that a released version has produced. It lies beside the code that decodes it, for example in
-// vip/heartbeat/testdata/1.1. In a file of messages, each line has a label and one message as a quoted Go string, such as: request "{}".
+// vip/heartbeat/testdata/1.2. In a file of messages, each line has a label and one message as a quoted Go string, such as: request "{}".
 // Where a format has not changed and is hard to provoke, a stored file is a symbolic link to an earlier sample, and a message is a copy.
 //
 // Never regenerate or edit the samples, because hosts that run the release send exactly these bytes.
