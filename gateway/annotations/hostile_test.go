@@ -100,6 +100,7 @@ func grammars() map[string]string {
 		"headgate.io/queue":                 filtertest.Number,
 		"headgate.io/queue-timeout":         filtertest.Time,
 		"headgate.io/cancel-abandoned":      filtertest.Boolean,
+		"headgate.io/fair-queue":            filtertest.Boolean,
 		"headgate.io/retry-budget":          `off|[0-9]+%?`,
 		"headgate.io/slow-start":            filtertest.Time,
 		"headgate.io/accept-proxy-protocol": filtertest.Boolean,

@@ -28,7 +28,7 @@ func limitFamily() []Annotation {
 	}, {
 		Name: "queue",
 		Doc: "The maximum number of requests that may wait on each edge host while all endpoints are at max-requests-per-peer. They are " +
-			"served in order of arrival.",
+			"served in order of arrival, unless fair-queue is set.",
 		Values:  NumberValues(0, maxQueueLength),
 		Default: "0: 503 at once",
 		Example: "200",
@@ -52,12 +52,20 @@ func limitFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse:   Seconds(minQueueTimeout, maxQueueTimeout, func(v *Values, d time.Duration) { v.balancing().Limits.QueueTimeout = d }),
-		NoEffectReason: func(v *Values) string {
-			if v.Balancing.Limits.PeerRequests == 0 || v.Balancing.Limits.Queue == 0 {
-				return "there is no queue; write headgate.io/max-requests-per-peer and headgate.io/queue, or remove this one"
-			}
-			return ""
-		},
+
+		NoEffectReason: withoutQueue,
+	}, {
+		Name: "fair-queue",
+		Doc: "Lets the clients in the queue take turns. A client is its consumer if it has authenticated, and otherwise its address or " +
+			"IPv6 /64. One client can still fill the length of queue, so several together may fill up to twice that.",
+		Values:  BooleanValues,
+		Default: "false",
+		Example: "true",
+		Risk:    Low,
+		Scope:   Service,
+		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Limits.FairQueue = on }),
+
+		NoEffectReason: withoutQueue,
 	}, {
 		Name: "cancel-abandoned",
 		Doc: "On a Service with a concurrency limit, closes the connection to the pod as soon as the client leaves, and frees the request's " +
@@ -96,4 +104,11 @@ func limitFamily() []Annotation {
 		Scope:   Service,
 		Parse:   Seconds(0, maxSlowStart, func(v *Values, d time.Duration) { v.balancing().SlowStart = d }),
 	}}
+}
+
+func withoutQueue(v *Values) string {
+	if v.Balancing.Limits.PeerRequests == 0 || v.Balancing.Limits.Queue == 0 {
+		return "there is no queue; write headgate.io/max-requests-per-peer and headgate.io/queue, or remove this one"
+	}
+	return ""
 }

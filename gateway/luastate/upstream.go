@@ -88,12 +88,13 @@ type limits struct {
 	QueueTimeout milliseconds `json:"queueMs,omitzero" setting:"headgate.io/queue-timeout" default:"1s"`
 	Requests     uint32       `json:"requests,omitzero" setting:"headgate.io/max-requests"`
 	Cancel       bool         `json:"cancel,omitzero" setting:"headgate.io/cancel-abandoned" default:"false"`
+	Fair         bool         `json:"fair,omitzero" setting:"headgate.io/fair-queue" default:"false"`
 }
 
 func newLimits(l model.Limits) limits {
 	return limits{
 		PeerRequests: l.PeerRequests, Queue: l.Queue, QueueTimeout: inMilliseconds(l.QueueTimeout), Requests: l.Requests,
-		Cancel: l.CancelAbandoned,
+		Cancel: l.CancelAbandoned, Fair: l.FairQueue,
 	}
 }
 

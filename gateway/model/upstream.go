@@ -170,6 +170,8 @@ type Limits struct {
 	Requests uint32 `json:"Requests"`
 	// CancelAbandoned ends a request when its client leaves. Otherwise it counts against the limits until the peer responds.
 	CancelAbandoned bool `json:"CancelAbandoned,omitzero"`
+	// FairQueue lets the waiting clients take turns. Otherwise their requests are served in order of arrival.
+	FairQueue bool `json:"FairQueue,omitzero"`
 }
 
 // Ejection configures passive health checks: a peer that fails repeatedly gets no requests for a while.

@@ -162,7 +162,9 @@ func fullModel(certificate []byte) *model.Model {
 					Name: "route", Persistent: true, Key: "very secret", Path: "/shop", Domain: "a.test", Expires: time.Hour, MaxAge: time.Minute,
 					SameSite: model.SameSiteNone, ConditionalSameSiteNone: true, Secure: &secure, ChangeOnFailure: true, Port: "http",
 				},
-				Limits:          model.Limits{PeerRequests: 10, Queue: 20, QueueTimeout: 2 * time.Second, Requests: 30, CancelAbandoned: true},
+				Limits: model.Limits{
+					PeerRequests: 10, Queue: 20, QueueTimeout: 2 * time.Second, Requests: 30, CancelAbandoned: true, FairQueue: true,
+				},
 				Ejection:        model.Ejection{Failures: 5, Base: 6 * time.Second, Max: 70 * time.Second, Statuses: []uint16{502, 503}},
 				Budget:          model.RetryBudget{Percent: 10, MinPerSecond: 5},
 				UpstreamOptions: model.UpstreamOptions{SlowStart: 30 * time.Second}, Peers: peers, Reserve: true, Outside: true,

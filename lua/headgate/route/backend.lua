@@ -87,7 +87,7 @@ function _M.new(context, deps)
         if not has_concurrency_limit then
             return true
         end
-        local ok, retry_after = upstream.runtime.admission:enter(r and r.deadline)
+        local ok, retry_after = upstream.runtime.admission:enter(r)
         if ok then
             var.headgate_peer = ADMITTED
         end

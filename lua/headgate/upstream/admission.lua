@@ -25,7 +25,7 @@ local MIN_RETRY_AFTER_SECONDS, MAX_RETRY_AFTER_SECONDS = 1, 60
 function _M.new(runtime, deps)
     return setmetatable({
         runtime = runtime, counters = deps.counters, now = deps.now, client_closed = deps.client_closed,
-        defer = deps.defer, refresh = deps.refresh,
+        defer = deps.defer, refresh = deps.refresh, turns = deps.turns,
         queue = queue.new(runtime and runtime.id or "", deps),
         running = 0, -- how many admitted requests of this worker have not ended yet
         bounded = false, queue_size = 0,
@@ -37,11 +37,13 @@ end
 --   requests  the maximum number of requests in flight to the whole upstream
 --   queue     how many requests may wait
 --   queueMs   how long a request may wait, in milliseconds
+--   fair      true if the waiting clients take turns (turns.lua)
 --   cancel    true if a request ends as soon as its client leaves
 function _M:configure(limits)
     self.peer_limit = limits.peer
     self.upstream_limit = limits.requests
     self.queue_size = limits.queue or 0
+    self.queue.is_fair = limits.fair == true
     self.queue_timeout = (limits.queueMs or DEFAULT_QUEUE_MS) / 1000
     self.bounded = (limits.peer or limits.requests) ~= nil
     self.waits_for_abandoned = self.bounded and not limits.cancel
@@ -134,13 +136,29 @@ local function wait_for_turn(self, waiter)
     return "client closed"
 end
 
-local function wait_in_queue(self, request_deadline)
-    local waiter = self.queue:join(self.queue_size, min(self.now() + self.queue_timeout, request_deadline or huge))
+local function join_queue(self, r)
+    local deadline = min(self.now() + self.queue_timeout, r and r.deadline or huge)
+    if self.queue.is_fair then
+        return self.turns.join(self.queue, self.queue_size, deadline, r)
+    end
+    return self.queue:join(self.queue_size, deadline)
+end
+
+local function remove_from_queue(self, waiter)
+    if waiter.client then -- A push may have changed the kind of queue since the request joined it.
+        self.turns.leave(self.queue, waiter)
+    end
+    self.queue:remove(waiter)
+end
+
+local function wait_in_queue(self, r)
+    local waiter = join_queue(self, r)
     local outcome = "full"
     if waiter then
         -- nginx may abort the request during the wait, so defer() also runs the removal when the request ends.
-        local leave_queue = self.defer(function() self.queue:remove(waiter) end)
+        local leave_queue = self.defer(function() remove_from_queue(self, waiter) end)
         outcome = wait_for_turn(self, waiter)
+        waiter.is_admitted = outcome == "admitted"
         leave_queue()
         -- A push may have removed the limits meanwhile, and the log phase must still release this request.
         self.runtime:update_log_phase_needs()
@@ -152,11 +170,11 @@ local function wait_in_queue(self, request_deadline)
 end
 
 --- This may yield.
--- @tparam number|nil request_deadline when the route's request timeout ends, in monotonic seconds; waiting for longer is useless
+-- @tparam table|nil r the request object of the route's filters. r.deadline is when the route's request timeout ends, in monotonic seconds.
 -- @treturn[1] boolean true: leave() must follow when the request has ended
 -- @treturn[2] boolean false: the request gets 503
 -- @treturn[2] number after how many seconds the client may try again
-function _M:enter(request_deadline)
+function _M:enter(r)
     local at_upstream_limit = self.upstream_limit and total_in_flight(self) >= self.upstream_limit
     if not at_upstream_limit then
         -- A new request must not overtake the waiting requests, so it is admitted only if there is capacity for all of them too.
@@ -174,7 +192,7 @@ function _M:enter(request_deadline)
         self.runtime:count_event("broken")
         return false, MIN_RETRY_AFTER_SECONDS
     end
-    if wait_in_queue(self, request_deadline) then
+    if wait_in_queue(self, r) then
         return true
     end
     return false, min(MAX_RETRY_AFTER_SECONDS, max(MIN_RETRY_AFTER_SECONDS, ceil(self.queue_timeout)))

@@ -49,6 +49,7 @@ local function run_only_when_called(cleanup) return cleanup end
 --   random         math.random
 --   log            function(...) writes to the error log
 --   semaphore      ngx.semaphore
+--   turns          the order of a fair queue (turns.lua)
 -- These dependencies are optional:
 --   backlog        estimates how far each peer is behind (backlog.lua); without it, "adaptive" is plain round robin
 --   workers        ngx.worker.count
@@ -64,7 +65,7 @@ function _M.new(deps)
     local self = {
         dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random, log = deps.log,
         semaphore = deps.semaphore, is_body_unsent = deps.is_body_unsent, on_cut_upload = deps.on_cut_upload,
-        backlog = deps.backlog,
+        backlog = deps.backlog, turns = deps.turns,
         runtimes = {}, -- by upstream ID
         any_counted = false, -- tells the router that some upstream counts its requests in flight; set by runtime/members.lua
         renewed_at = deps.now(), -- when sweep() last renewed the shared counters

@@ -1,8 +1,12 @@
 --- Fixtures for testing the runtime state of backend endpoints ("peers"): a fake clock, shared dicts with TTLs,
 -- and simulated nginx workers that share memory.
+local ffi = require "ffi"
+
 local backlog = require "headgate.upstream.backlog"
+local crc32 = require("spec.support.crowd").hash
 local shared_counters = require "headgate.shared.counters"
 local peers = require "headgate.upstream.peers"
+local turns = require "headgate.upstream.turns"
 
 local _M = {}
 
@@ -66,6 +70,9 @@ function _M.dict(clock)
         return value + amount
     end
     function fake.expire(_, key, seconds)
+        if fake:get(key) == nil then
+            return nil, "not found"
+        end
         expires_at[key] = wall_time() + seconds
         return true
     end
@@ -123,7 +130,11 @@ local function three_byte_hash(text)
     return string.char(hash % 256, math.floor(hash / 256) % 256, math.floor(hash / 65536) % 256)
 end
 
---- A test sets proxy.request_key to say which request is the current one.
+local function eight_byte_hash(text)
+    return ffi.string(ffi.new("uint32_t[2]", crc32(text), crc32(text:reverse())), 8)
+end
+
+--- A test sets proxy.request_key to say which request is the current one, and proxy.client_address to say who has sent it.
 function _M.worker(proxy, options)
     options = options or {}
     proxy.workers = proxy.workers + 1
@@ -138,6 +149,10 @@ function _M.worker(proxy, options)
         random = function() return 0 end, semaphore = semaphores(proxy),
         backlog = assert(backlog.open({
             lossless_dict = proxy.lossless_dict, keyed_hash = three_byte_hash, request_key = function() return proxy.request_key or 1 end,
+        })),
+        turns = assert(turns.open({
+            dict = proxy.dict, lossless_dict = proxy.lossless_dict, counters = counters, keyed_hash = eight_byte_hash,
+            get = function() return proxy.client_address end,
         })),
         get = options.get, lacks_ports = options.lacks_ports, client_closed = options.client_closed, refresh = options.refresh,
         log = function(...) proxy.logged[#proxy.logged + 1] = table.concat({ ... }) end,

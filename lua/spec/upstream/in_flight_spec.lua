@@ -191,7 +191,7 @@ describe("peers", function()
         it("stop waiting when the request's own timeout ends", function()
             local _, runtime = busy_runtime()
             local deadline = clock.at + 2
-            assert.is_false((runtime.admission:enter(deadline)))
+            assert.is_false((runtime.admission:enter({ deadline = deadline })))
             assert.near(deadline, clock.at, 0.01)
         end)
 
@@ -218,7 +218,7 @@ describe("peers", function()
             local _, runtime = busy_runtime()
             local scraped_worker = new_worker()
             assert.same({}, (scraped_worker:list_used_upstreams()))
-            runtime.admission:enter(clock.at + 0.01)
+            runtime.admission:enter({ deadline = clock.at + 0.01 })
             assert.same({ "u" }, (scraped_worker:list_used_upstreams()))
         end)
 

@@ -21,8 +21,13 @@ import (
 
 var shared = product.Shared[*product.Gateway]{Start: func(tb testing.TB) *product.Gateway { return startGateway(tb, "") }}
 
+// Several workers skip one that stalls, so only a single worker keeps the order of a queue on a busy machine.
+var oneWorker = product.Shared[*product.Gateway]{Start: func(tb testing.TB) *product.Gateway {
+	return startGateway(tb, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}")
+}}
+
 func TestMain(m *testing.M) {
-	os.Exit(product.Isolate(func() int { return shared.Stop(m.Run()) }, product.Headgate))
+	os.Exit(product.Isolate(func() int { return oneWorker.Stop(shared.Stop(m.Run())) }, product.Headgate))
 }
 
 func startGateway(tb testing.TB, settings string) *product.Gateway {
@@ -190,6 +195,16 @@ func (s *site) startPod(name string) *pod {
 		}
 	}}).Start(s.t)
 	return p
+}
+
+// paths lists the requests that the pod has received, in their order.
+func (p *pod) paths() (paths []string) {
+	for _, request := range p.Requests() {
+		if request.Header.Get("User-Agent") != "headgate-probe" {
+			paths = append(paths, request.URI)
+		}
+	}
+	return paths
 }
 
 func (s *site) awaitHeld(p *pod, want int) {

@@ -73,7 +73,7 @@ func prerequisiteAnnotations(name string) []string {
 		return []string{"upstream-hash-by", "$request_uri"}
 	case strings.HasPrefix(name, "health-check-"):
 		return []string{"headgate.io/health-check", "http"}
-	case name == "queue", name == "queue-timeout", name == "cancel-abandoned":
+	case name == "queue", name == "queue-timeout", name == "fair-queue", name == "cancel-abandoned":
 		return []string{"headgate.io/max-requests-per-peer", "2", "headgate.io/queue", "2"}
 	}
 	return nil

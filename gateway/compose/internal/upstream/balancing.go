@@ -132,6 +132,7 @@ func normalizeLimits(l model.Limits) model.Limits {
 	}
 	if l.Queue == 0 {
 		l.QueueTimeout = 0
+		l.FairQueue = false
 	}
 	if l.PeerRequests == 0 && l.Requests == 0 {
 		l.CancelAbandoned = false

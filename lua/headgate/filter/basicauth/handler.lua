@@ -27,6 +27,7 @@ function _M.new(pdk)
                 .. " authentication (auth-secret) or gets 401; explain does not check passwords")
         end
         local status, challenge, user_name = check(conf.password, r)
+        r.password_user = user_name -- for the fair queue
         local logged_name = user_name and verdicts.has_access_log and user.name({ sub = user_name })
         if logged_name then
             verdicts.admitted(r, logged_name)

@@ -14,29 +14,18 @@
 --   group          true if all gateway hosts enforce the limit together
 --   counters       an ID that is unique to this limit, and keeps its counts apart from those of other limits
 local claims = require "headgate.pdk.claims"
+local client_network = require "headgate.http.client_network"
 local concurrency = require "headgate.filter.limits.concurrency"
 local quota = require "headgate.filter.limits.quota"
 local rate = require "headgate.filter.limits.rate"
 
-local byte, char, max, sub = string.byte, string.char, math.max, string.sub
+local max = math.max
 
 local _M = {}
 
 local TOO_MANY_REQUESTS = 429
-local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255" -- the first 12 bytes of an address such as ::ffff:192.0.2.1
 -- The first character of a client's identifier says where the rest comes from, so that a claim, a subject and an IP cannot collide.
 local CLAIM_PREFIX, SUBJECT_PREFIX, CLIENT_IP_PREFIX = "c", "s", "a"
-
-local function client_network(address, bits)
-    if #address == 4 or sub(address, 1, 12) == IPV4_IN_IPV6 then
-        return sub(address, -4)
-    end
-    local whole_bytes = math.floor(bits / 8)
-    local dropped_bits = 8 - bits % 8
-    local next_byte = byte(address, whole_bytes + 1) or 0
-    local partial_byte = next_byte - next_byte % (2 ^ dropped_bits)
-    return "6" .. sub(address, 1, whole_bytes) .. char(partial_byte) -- "6" marks the result as IPv6
-end
 
 --- Identify the client of a request: by the configured claim, else by the authenticated subject, else by the client IP. Because of this
 -- fallback, a client cannot avoid a limit by omitting a claim.

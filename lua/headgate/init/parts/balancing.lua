@@ -36,6 +36,7 @@ local spare_try = require "headgate.upstream.spare_try"
 local stranded = require "headgate.upstream.stranded"
 local tally = require "headgate.shared.tally"
 local tries = require "headgate.upstream.policy.tries"
+local turns = require "headgate.upstream.turns"
 local used_keepalive = require("headgate.ffi.peer").used_keepalive
 local windows_login = require "headgate.upstream.windows_login"
 
@@ -68,6 +69,11 @@ local peer_backlog = config.log_phase and assert(backlog.open({
     keyed_hash = hmac.with_shared_key(core.meta, "backlog key", ngx.hmac_sha1),
 })) or nil
 
+local client_turns = assert(turns.open({
+    dict = ngx.shared.headgate_peers, lossless_dict = core.meta, counters = counters, get = get_variable,
+    keyed_hash = hmac.with_shared_key(core.meta, "turns key", ngx.hmac_sha1),
+}))
+
 -- These two and peer_registry need each other, so they are declared here and created after the registry.
 local hung_peer_detector, upstreams
 local upload_judge = cut_uploads.new({
@@ -76,7 +82,7 @@ local upload_judge = cut_uploads.new({
 })
 local peer_registry = peers.new({
     dict = ngx.shared.headgate_peers, counters = counters, now = monotonic_now, random = math.random,
-    semaphore = semaphore, log = log_notice, backlog = peer_backlog,
+    semaphore = semaphore, log = log_notice, backlog = peer_backlog, turns = client_turns,
     workers = ngx.worker.count, get = get_variable, client_closed = connection.closed,
     defer = core.cleanups.defer, is_body_unsent = upload_judge.is_body_unsent, on_cut_upload = upload_judge.examine,
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),

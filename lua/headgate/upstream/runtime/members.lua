@@ -23,6 +23,9 @@ local CLIENT_CLOSED = base.CLIENT_CLOSED
 -- These must match the defaults of Ejection in gateway/model.
 local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
 local LOAD_AWARE_ALGORITHMS = { least_conn = true, p2c = true, ewma = true }
+-- The numbers that a queue publishes (queue.lua), by the names of their counters, as in "shop/web/80|queue". Workers of the previous
+-- release use the names too.
+local QUEUE_COUNTERS = { queue = "length", ticket = "oldest", newcomers = "newcomers" }
 
 -- Return the pushed ejection settings with their defaults filled in. The second result is the lowest status that the log phase must
 -- examine; it skips responses with a lower status to save time. That status is 499, unless the settings name a lower one, such as 429.
@@ -177,13 +180,12 @@ function _M.find_counters(self)
     if admission_control ~= UNLIMITED_ADMISSION then
         local admitted_counter = admission_control.bounded and counters:find_for_limit(self.id) or nil
         assign_counter(counters, admission_control, admitted_counter, admission_control.running)
-        -- With a queue, share two more numbers, each of which is wrapped in a table such as { value = 3 }:
-        --   "<upstream ID>|queue"   how many requests wait
-        --   "<upstream ID>|ticket"  the sequence number of the request that has waited longest
-        for name, holder in pairs({ queue = admission_control.queue.length, ticket = admission_control.queue.oldest }) do
+        local queue = admission_control.queue
+        for name, field in pairs(QUEUE_COUNTERS) do
             local counter = admission_control.queue_size > 0 and counters:find_for_limit(shared_key(self.id, name)) or nil
-            assign_counter(counters, holder, counter, holder.value)
+            assign_counter(counters, queue[field], counter, queue[field].value)
         end
+        queue:renew()
     end
     if self.budget then
         connect_budget(self)
