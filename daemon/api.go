@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"sync"
 
 	"headgate/api"
 	"headgate/api/admin"
@@ -73,10 +74,11 @@ func (srv *apiServer) operations() []api.Operation {
 }
 
 func (srv *apiServer) metaOperations() []api.Operation {
+	document := sync.OnceValues(func() ([]byte, error) { return spec.OpenAPI(srv.operations()) })
 	return []api.Operation{
 		api.Read("getOpenAPI", "GET /openapi.json", "The OpenAPI document.", func(context.Context, api.None) (json.RawMessage, error) {
-			return spec.OpenAPI(srv.operations())
-		}),
+			return document()
+		}).WithRole(api.Anonymous), // It is public, and a browser's address bar sends no session.
 		api.Read("listAudit", "GET /audit", "The audit log of changes made through this daemon since it started, newest first.",
 			func(_ context.Context, in api.Paging) (api.Page[audit.Entry], error) {
 				searchText := func(e audit.Entry) string { return e.Who + " " + e.Action + " " + e.Detail }

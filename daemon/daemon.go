@@ -89,7 +89,7 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 	}
 	d.reporter = &reporter{
 		env: env, inputs: d.inputs, plane: d.plane, telemetry: d.telemetry, components: d.components, syncer: d.syncer,
-		reloader: d.reloader, grading: newGrading(),
+		reloader: d.reloader, grading: newGrading(), dashboardPort: dashboardPort{listener: site.Listener},
 	}
 	d.reporter.registerMetrics()
 	d.server = &apiServer{

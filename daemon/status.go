@@ -43,8 +43,9 @@ type reporter struct {
 	syncer     *syncer
 	reloader   *reloader
 
-	grading  grading
-	symptoms symptomState
+	grading       grading
+	symptoms      symptomState
+	dashboardPort dashboardPort
 	// otherProcesses caches the state of the VIP process and the stream process. watchProcesses updates it.
 	otherProcesses atomic.Pointer[admin.Status]
 }
@@ -96,7 +97,7 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 	base.Tracing = admin.Tracing(rp.telemetry.traces.Stats())
 	rp.addRefusedConfig(&base)
 	rp.components.all.Status(&base)
-	base.Conditions = slices.Concat(rp.observeSymptoms(base.Resources), base.Conditions)
+	base.Conditions = slices.Concat(rp.observeSymptoms(base.Resources), rp.dashboardPort.conditions(rp.env.config), base.Conditions)
 	if rp.inputs.source.statusConflicts != nil {
 		loopStatus.Problems = slices.Concat(loopStatus.Problems, rp.inputs.source.statusConflicts())
 	}

@@ -13,6 +13,8 @@ import (
 	"headgate/api"
 )
 
+const origin = "http://localhost:9792"
+
 func openKeyring(dir string) *Keyring { return Open(dir, slog.New(slog.DiscardHandler)) }
 
 func assertValidAs(t *testing.T, keyring *Keyring, kind Kind, issued Issued, wantValid bool) {
@@ -26,10 +28,10 @@ func TestCredentialsExpireAndAreBoundToTheirKind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		keyring := openKeyring(t.TempDir())
 		token, _ := keyring.CreateToken(TokenRequest{Name: "ci", Grant: Grant{Role: api.Admin, Seconds: 60}}, "root")
-		tokenSession, _ := keyring.LogIn(token.Secret)
+		tokenSession, _ := keyring.LogIn(token.Secret, origin)
 		usedLink, _ := keyring.CreateLink(Grant{Role: api.Viewer}, "root")
 		unusedLink, _ := keyring.CreateLink(Grant{Role: api.Viewer}, "root")
-		linkSession, _ := keyring.Redeem(usedLink.Secret)
+		linkSession, _ := keyring.Redeem(usedLink.Secret, origin)
 		// Each secret is valid only as its own kind of credential.
 		assertValidAs(t, keyring, Session, tokenSession, true)
 		assertValidAs(t, keyring, Token, linkSession, false)
@@ -51,11 +53,11 @@ func TestATokenDisplacesOnlyItsOwnSessions(t *testing.T) {
 	_, token := generateSecret(Credential{}, neverExpires)
 	keyring.Configure(map[string]Credential{hashSecret(token.Secret): {Name: "wall", Role: api.Admin}})
 	loginLink, _ := keyring.CreateLink(Grant{Role: api.Admin}, "root")
-	linkSession, _ := keyring.Redeem(loginLink.Secret)
-	oldestSession, _ := keyring.LogIn(token.Secret)
+	linkSession, _ := keyring.Redeem(loginLink.Secret, origin)
+	oldestSession, _ := keyring.LogIn(token.Secret, origin)
 	var newestSession Issued
 	for range maxSessions { // Together with oldestSession, this is one login too many.
-		newestSession, _ = keyring.LogIn(token.Secret)
+		newestSession, _ = keyring.LogIn(token.Secret, origin)
 	}
 	assertValidAs(t, keyring, Session, linkSession, true)
 	assertValidAs(t, keyring, Session, oldestSession, false)
@@ -94,10 +96,25 @@ func TestWeakTokensInvalidRequestsAndDamagedFileAreRejected(t *testing.T) {
 func TestATokenForMetricsOpensNoSession(t *testing.T) {
 	keyring := Open(t.TempDir(), slog.New(slog.DiscardHandler))
 	token, err := keyring.CreateToken(TokenRequest{Name: "prometheus", Grant: Grant{Role: api.Metrics}}, "root")
-	if _, opened := keyring.LogIn(token.Secret); err != nil || opened {
+	if _, opened := keyring.LogIn(token.Secret, origin); err != nil || opened {
 		t.Errorf("a session is opened: %t, %v", opened, err)
 	}
 	if _, err := keyring.CreateLink(Grant{Role: api.Metrics}, "root"); err == nil {
 		t.Error("a link is issued")
+	}
+}
+
+func TestAStoredSessionWithoutAnOriginHasEnded(t *testing.T) {
+	dir := t.TempDir()
+	cookieEntry, cookie := generateSecret(Credential{Name: "cookie", Kind: Session, Role: api.Admin}, SessionLifetime)
+	boundEntry, bound := generateSecret(Credential{Name: "bound", Kind: Session, Role: api.Admin, Origin: origin}, SessionLifetime)
+	if err := openKeyring(dir).save([]entry{cookieEntry, boundEntry}); err != nil {
+		t.Fatal(err)
+	}
+	keyring := openKeyring(dir)
+	assertValidAs(t, keyring, Session, cookie, false)
+	assertValidAs(t, keyring, Session, bound, true)
+	if listed := keyring.List(); len(listed) != 1 {
+		t.Errorf("got the list %+v, want only the session with an origin", listed)
 	}
 }

@@ -40,6 +40,8 @@ type Credential struct {
 	Issuer  string    `json:"issuer"`
 	Created time.Time `json:"created,omitzero"`
 	Expires time.Time `json:"expires,omitzero"`
+	// Origin is the only origin under which a session is valid. A token has none.
+	Origin string `json:"origin,omitempty"`
 }
 
 func (c Credential) HolderName() string {
@@ -121,6 +123,10 @@ func (k *Keyring) find(kind Kind, hash string) (entry, bool) {
 }
 
 func (k *Keyring) hasEnded(e entry) bool {
+	// A stored session without an origin was a cookie, which the browser has also sent to other ports.
+	if e.Kind == Session && e.Origin == "" {
+		return true
+	}
 	if e.Kind == Session && e.Parent != "" {
 		if parent, ok := k.find(Token, e.Parent); !ok || parent.Role != e.Role {
 			return true

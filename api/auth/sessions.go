@@ -31,7 +31,8 @@ func (k *Keyring) CreateLink(grant Grant, issuer string) (Issued, error) {
 	return issued, nil
 }
 
-func (k *Keyring) Redeem(code string) (Issued, bool) {
+// Redeem opens a session with the code of a link, and uses the link up.
+func (k *Keyring) Redeem(code, origin string) (Issued, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	linkEntry, ok := k.find(link, hashSecret(code))
@@ -39,20 +40,20 @@ func (k *Keyring) Redeem(code string) (Issued, bool) {
 		return Issued{}, false
 	}
 	k.links = slices.DeleteFunc(k.links, func(e entry) bool { return e.Hash == linkEntry.Hash })
-	session := Credential{Kind: Session, Role: linkEntry.Role, Issuer: linkEntry.Issuer}
+	session := Credential{Kind: Session, Role: linkEntry.Role, Issuer: linkEntry.Issuer, Origin: origin}
 	const noTokenHash = ""
 	return k.openSession(session, linkEntry.Lifetime, noTokenHash), true
 }
 
 // LogIn opens a session with a token. It returns false if the token is not valid, or if its role allows only metrics.
-func (k *Keyring) LogIn(token string) (Issued, bool) {
+func (k *Keyring) LogIn(token, origin string) (Issued, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	tokenEntry, ok := k.find(Token, hashSecret(token))
 	if !ok || !slices.Contains(Session.Roles(), tokenEntry.Role) {
 		return Issued{}, false
 	}
-	session := Credential{Kind: Session, Role: tokenEntry.Role, Issuer: tokenEntry.HolderName()}
+	session := Credential{Kind: Session, Role: tokenEntry.Role, Issuer: tokenEntry.HolderName(), Origin: origin}
 	return k.openSession(session, SessionLifetime, tokenEntry.Hash), true
 }
 

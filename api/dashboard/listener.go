@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/netip"
 	"sync"
+	"syscall"
 	"time"
 
 	"golang.org/x/net/netutil"
@@ -66,6 +67,12 @@ func (l *Listener) Address() (netip.AddrPort, error) {
 		return netip.AddrPort{}, l.unboundErr
 	}
 	return netip.ParseAddrPort(l.bound.Addr().String())
+}
+
+// IsPortTaken reports whether the last attempt to listen failed because another socket has the address.
+func (l *Listener) IsPortTaken() bool {
+	_, err := l.Address()
+	return errors.Is(err, syscall.EADDRINUSE)
 }
 
 func (l *Listener) Serve(ctx context.Context, h http.Handler) {

@@ -3,7 +3,6 @@ package dashboard
 import (
 	"context"
 	"net/http"
-	"net/url"
 	"time"
 
 	"headgate/api"
@@ -21,8 +20,16 @@ type Link struct {
 
 type loginInput struct {
 	Body struct {
-		Token string `json:"token"`
+		Token string `json:"token,omitempty"`
+		// Code is that of a login link, and takes the place of a token.
+		Code string `json:"code,omitempty"`
 	}
+}
+
+// Login is a new session. The browser sends Secret in the header X-Headgate-Session.
+type Login struct {
+	api.Caller
+	Secret string `json:"secret"`
 }
 
 type nameInput struct {
@@ -37,7 +44,7 @@ func (s *Site) Operations() []api.Operation {
 			return api.ExchangeOf(ctx).Caller, nil
 		}),
 		// logIn and logOut are declared as reads, because the audit trail records the body of a write, which here would be the token.
-		api.Read("logIn", "POST /session", "Log a browser in with a token.", s.logIn).WithRole(api.Anonymous),
+		api.Read("logIn", "POST /session", "Log a browser in with a token or a link's code.", s.logIn).WithRole(api.Anonymous),
 		api.Read("logOut", "DELETE /session", "End the session of this browser.", s.logOut),
 		api.Write("createLink", "POST /links", "Make a one-time link to the dashboard.", s.createLink).WithRole(api.Local),
 		api.Write("createToken", "POST /tokens", "Make a token.",
@@ -73,48 +80,41 @@ func (s *Site) createLink(ctx context.Context, in struct{ Body auth.Grant }) (Li
 	return link, nil
 }
 
-func (s *Site) serveLoginLink(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Cache-Control", "no-store")
-	// A link works only once, so a link preview (HEAD) or a browser's prefetch (Sec-Purpose) must not redeem it.
-	if r.Method == http.MethodHead || r.Header.Get("Sec-Purpose") != "" {
-		w.WriteHeader(http.StatusServiceUnavailable)
-		return
+// serveLoginPage serves the dashboard's page, whose script redeems the code.
+func serveLoginPage(files http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		// A link works only once, and a browser that prerenders it would run the script.
+		if r.Header.Get("Sec-Purpose") != "" {
+			w.Header().Set("Cache-Control", "no-store")
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		page := r.Clone(r.Context())
+		page.URL.Path = "/"
+		files.ServeHTTP(w, page)
 	}
-	session, ok := s.Keyring.Redeem(r.URL.Query().Get("code"))
-	if !ok {
-		http.Redirect(w, r, "/?login=expired", http.StatusSeeOther)
-		return
-	}
-	s.startBrowserSession(r.Context(), w.Header(), r, session)
-	http.Redirect(w, r, "/", http.StatusSeeOther)
 }
 
-func (s *Site) logIn(ctx context.Context, in loginInput) (api.Caller, error) {
-	session, ok := s.Keyring.LogIn(in.Body.Token)
-	if !ok {
-		return api.Caller{}, api.Errorf(http.StatusUnauthorized,
-			"the token is not valid on this host, or is valid only for metrics: see `headgate token list`")
+func (s *Site) logIn(ctx context.Context, in loginInput) (Login, error) {
+	r := api.ExchangeOf(ctx).Request
+	open, secret := s.Keyring.LogIn, in.Body.Token
+	refusal := "the token is not valid on this host, or is valid only for metrics: see `headgate token list`"
+	if in.Body.Code != "" {
+		open, secret = s.Keyring.Redeem, in.Body.Code
+		refusal = "the link has been used, or has expired: `headgate dashboard` prints a new one"
 	}
-	exchange := api.ExchangeOf(ctx)
-	return s.startBrowserSession(ctx, exchange.Header, exchange.Request, session), nil
-}
-
-func (s *Site) startBrowserSession(ctx context.Context, responseHeader http.Header, r *http.Request, session auth.Issued) api.Caller {
-	cookie := s.sessionCookie(r)
-	cookie.Value = session.Secret
-	cookie.MaxAge = int(session.Expires.Sub(session.Created).Seconds())
-	responseHeader.Add("Set-Cookie", cookie.String())
+	session, ok := open(secret, s.targetOrigin(r))
+	if !ok {
+		return Login{}, api.Errorf(http.StatusUnauthorized, "%s", refusal)
+	}
 	caller := api.Caller{Name: s.auditName(r, session.Credential), Role: session.Role}
 	s.Trail.Record(ctx, audit.Entry{Who: caller.Name, Action: "logIn", Detail: "role=" + string(caller.Role)})
-	return caller
+	return Login{Caller: caller, Secret: session.Secret}, nil
 }
 
 func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
 	exchange := api.ExchangeOf(ctx)
-	cookie := s.sessionCookie(exchange.Request)
-	cookie.MaxAge = -1
-	exchange.Header.Add("Set-Cookie", cookie.String())
-	if session, ok := s.Keyring.Check(auth.Session, s.sessionSecret(exchange.Request)); ok {
+	if session, ok := s.Keyring.Check(auth.Session, exchange.Request.Header.Get(sessionHeader)); ok {
 		entry := audit.Entry{Who: exchange.Caller.Name, Action: "logOut"}
 		if _, err = s.Keyring.Revoke(session.Name); err != nil {
 			entry.Error = err.Error()
@@ -122,24 +122,4 @@ func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
 		s.Trail.Record(ctx, entry)
 	}
 	return api.None{}, err
-}
-
-// The cookie's name includes the port, because browsers share cookies between ports, and administrators often have SSH tunnels to several
-// hosts on different ports of localhost.
-func (s *Site) sessionCookie(r *http.Request) *http.Cookie {
-	port := (&url.URL{Host: r.Host}).Port()
-	c := &http.Cookie{Name: "headgate" + port, Path: api.Prefix, HttpOnly: true, SameSite: http.SameSiteStrictMode}
-	if s.isViaPublicURL(r) { // the __Host- prefix keeps sibling domains from setting the cookie
-		c.Name = "__Host-" + c.Name
-		c.Path = "/"
-		c.Secure = true
-	}
-	return c
-}
-
-func (s *Site) sessionSecret(r *http.Request) string {
-	if c, err := r.Cookie(s.sessionCookie(r).Name); err == nil {
-		return c.Value
-	}
-	return ""
 }

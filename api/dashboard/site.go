@@ -21,6 +21,9 @@ const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 
 
 const transferTimeout = time.Minute
 
+// sessionHeader carries the secret of a session. A cookie cannot, because browsers send it to every port of the host (RFC 6265, 8.5).
+const sessionHeader = "X-Headgate-Session"
+
 // Site holds the dependencies of the dashboard's HTTP handler. All fields are required.
 type Site struct {
 	Listener *Listener
@@ -34,9 +37,10 @@ type Site struct {
 
 func (s *Site) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("/api/", s.serveAPI)
-	mux.HandleFunc("GET /login", s.serveLoginLink)
-	mux.Handle("/", &staticFiles{source: s.Files})
+	files := &staticFiles{source: s.Files}
+	mux.HandleFunc("/api/", func(w http.ResponseWriter, r *http.Request) { s.API.Serve(w, r, s.authenticate(r)) })
+	mux.HandleFunc("GET /login", serveLoginPage(files))
+	mux.Handle("/", files)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", contentSecurityPolicy)
@@ -57,16 +61,12 @@ func (s *Site) Handler() http.Handler {
 				api.Errorf(http.StatusForbidden,
 					"the dashboard is not served under this name: use localhost or 127.0.0.1, or https and the name in dashboard.url"))
 		case requestOrigin != "" && requestOrigin != ownOrigin:
-			api.WriteError(w, crossOriginError())
+			api.WriteError(w, api.Errorf(http.StatusForbidden,
+				"the request does not come from the dashboard's own page: a program must send a token, and must not send an Origin header"))
 		default:
 			mux.ServeHTTP(w, r)
 		}
 	})
-}
-
-func crossOriginError() error {
-	return api.Errorf(http.StatusForbidden,
-		"the request does not come from the dashboard's own page: a program must send a token, and must not send an Origin header")
 }
 
 // targetOrigin returns the origin to which a request was sent. To prevent DNS rebinding, it returns "" unless the Host header names
@@ -94,46 +94,27 @@ func (s *Site) isViaPublicURL(r *http.Request) bool {
 	return strings.HasPrefix(s.targetOrigin(r), "https:")
 }
 
-func (s *Site) serveAPI(w http.ResponseWriter, r *http.Request) {
-	caller, kind := s.authenticate(r)
-	// A browser sends the session cookie by itself, so only a session needs protection against requests that other sites trigger.
-	if kind == auth.Session && !isFromOwnPage(r) {
-		api.WriteError(w, crossOriginError())
-		return
-	}
-	s.API.Serve(w, r, caller)
-}
-
-// isFromOwnPage protects cookie sessions against cross-site request forgery. SameSite cookies are not enough, because they ignore
-// ports and subdomains. Handler has already rejected foreign Origin headers, so any Origin header here is the dashboard's own.
-func isFromOwnPage(r *http.Request) bool {
-	if site := r.Header.Get("Sec-Fetch-Site"); site != "" {
-		return site == "same-origin" || site == "none" // "none" means that the user typed the URL.
-	}
-	// The browser is too old for that header.
-	return r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get("Origin") != ""
-}
-
 // An invalid Authorization header is no error, because it may be meant for a proxy in front of the dashboard.
-func (s *Site) authenticate(r *http.Request) (api.Caller, auth.Kind) {
+func (s *Site) authenticate(r *http.Request) api.Caller {
 	candidates := []struct {
 		kind   auth.Kind
 		secret string
 	}{
 		{auth.Token, r.Header.Get("X-Headgate-Token")},
 		{auth.Token, auth.Bearer(r)},
-		{auth.Session, s.sessionSecret(r)},
+		{auth.Session, r.Header.Get(sessionHeader)},
 	}
 	for _, presented := range candidates {
-		if c, ok := s.Keyring.Check(presented.kind, presented.secret); ok {
+		c, ok := s.Keyring.Check(presented.kind, presented.secret)
+		if ok && (c.Kind == auth.Token || c.Origin == s.targetOrigin(r)) {
 			revoked := func() bool {
 				_, valid := s.Keyring.Check(presented.kind, presented.secret)
 				return !valid
 			}
-			return api.Caller{Name: s.auditName(r, c), Role: c.Role, Revoked: revoked}, presented.kind
+			return api.Caller{Name: s.auditName(r, c), Role: c.Role, Revoked: revoked}
 		}
 	}
-	return api.Caller{}, ""
+	return api.Caller{}
 }
 
 func (s *Site) auditName(r *http.Request, c auth.Credential) string {

@@ -36,7 +36,7 @@ func newTestSite(t *testing.T) testSite {
 	if err != nil {
 		t.Fatal(err)
 	}
-	session, ok := site.Keyring.LogIn(token.Secret)
+	session, ok := site.Keyring.LogIn(token.Secret, localOrigin)
 	if !ok {
 		t.Fatal("the token opens no session")
 	}
@@ -60,27 +60,21 @@ func (s testSite) expectStatus(t *testing.T, r *http.Request, want int) {
 	}
 }
 
-func TestASessionCookieWorksOnlyFromTheDashboardsOwnPage(t *testing.T) {
+func TestASessionWorksOnlyInItsHeaderAndUnderItsOrigin(t *testing.T) {
 	site := newTestSite(t)
 	for name, c := range map[string]struct {
-		method  string
+		origin  string
 		headers map[string]string
 		want    int
 	}{
-		"its own page":                     {"POST", map[string]string{"Sec-Fetch-Site": "same-origin"}, 200},
-		"the address bar":                  {"GET", map[string]string{"Sec-Fetch-Site": "none"}, 200},
-		"a sibling domain or another port": {"GET", map[string]string{"Sec-Fetch-Site": "same-site"}, 403},
-		"another site":                     {"GET", map[string]string{"Sec-Fetch-Site": "cross-site"}, 403},
-		"an old browser reads":             {"GET", nil, 200},
-		"an old browser writes":            {"POST", map[string]string{"Origin": localOrigin}, 200},
-		"a write without an origin":        {"POST", nil, 403},
-		"a write from another origin":      {"POST", map[string]string{"Origin": "http://localhost:9090"}, 403},
+		"its own page":           {localOrigin, map[string]string{sessionHeader: site.session, "Origin": localOrigin}, 200},
+		"a page of another port": {localOrigin, map[string]string{sessionHeader: site.session, "Origin": "http://localhost:9090"}, 403},
+		"under another port":     {"http://localhost:9090", map[string]string{sessionHeader: site.session}, 401},
+		"under the public name":  {publicOrigin, map[string]string{sessionHeader: site.session}, 401},
+		"as a cookie":            {localOrigin, map[string]string{"Cookie": "headgate8080=" + site.session, "Origin": localOrigin}, 401},
+		"as a token":             {publicOrigin, map[string]string{"Authorization": "Bearer " + site.session}, 401},
 	} {
-		t.Run(name, func(t *testing.T) {
-			r := newAPIRequest(c.method, localOrigin, c.headers)
-			r.AddCookie(&http.Cookie{Name: site.sessionCookie(r).Name, Value: site.session})
-			site.expectStatus(t, r, c.want)
-		})
+		t.Run(name, func(t *testing.T) { site.expectStatus(t, newAPIRequest("POST", c.origin, c.headers), c.want) })
 	}
 }
 

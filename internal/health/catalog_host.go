@@ -16,6 +16,7 @@ const (
 	ComponentFailed          Code = "ComponentFailed"
 	ACMEFailing              Code = "ACMEFailing"
 	TracingFailing           Code = "TracingFailing"
+	DashboardPortTaken       Code = "DashboardPortTaken"
 	ConfigRefused            Code = "ConfigRefused"
 	RestartPending           Code = "RestartPending"
 	DirectivesRefused        Code = "DirectivesRefused"
@@ -94,6 +95,11 @@ func hostKinds() []Kind {
 			Code: TracingFailing, Severity: Warning, Topic: TopicHost,
 			Meaning: "Traces cannot be exported.",
 			Remedy:  "headgate.yaml: tracing.endpoint",
+		},
+		{
+			Code: DashboardPortTaken, Severity: Warning, Topic: TopicHost,
+			Meaning: "Another program listens on dashboard.listen, and gets the tokens and sessions that are sent there.",
+			Remedy:  "headgate token list  # after you have freed the port; revoke those that were used meanwhile",
 		},
 		{
 			Code: ConfigRefused, Severity: Warning, Degrades: true, Topic: TopicHost,

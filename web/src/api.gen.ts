@@ -357,15 +357,16 @@ export interface Operations {
     body: undefined;
     response: ApiCaller;
   };
-  /** Log a browser in with a token. */
+  /** Log a browser in with a token or a link's code. */
   logIn: {
     method: "POST";
     path: "/session";
     query: {};
     body: {
       token?: string;
+      code?: string;
     };
-    response: ApiCaller;
+    response: DashboardLogin;
   };
   /** End the session of this browser. */
   logOut: {
@@ -594,6 +595,7 @@ export interface AccessCredential {
   issuer: string;
   created?: string;
   expires?: string;
+  origin?: string;
 }
 
 export interface AccessCredentialPage {
@@ -610,6 +612,7 @@ export interface AccessIssued {
   issuer: string;
   created?: string;
   expires?: string;
+  origin?: string;
 }
 
 export interface AcmeImportResult {
@@ -1094,6 +1097,12 @@ export interface DashboardLink {
   url: string;
   publicUrl?: string;
   expires: string;
+}
+
+export interface DashboardLogin {
+  secret: string;
+  name: string;
+  role: string;
 }
 
 export interface DetectDetectorStatus {

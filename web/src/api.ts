@@ -1,6 +1,7 @@
 import { useCallback, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Operations } from "./api.gen";
 import { type Params, queryString } from "./location";
+import { forgetSession, keepSession, sessionHeaders } from "./session";
 
 /** The operations of the daemon, by method and path. */
 type Api = { [O in Operations[keyof Operations] as `${O["method"]} ${O["path"]}`]: O };
@@ -35,14 +36,19 @@ export async function call<Name extends keyof Api>(name: Name, input: Input<Name
   const [method, path = ""] = name.split(" ");
   // Relative, so that the dashboard can be published below a path.
   const url = `api/v1${path.replace(/\{.*\}/, encodeURIComponent(input.id ?? ""))}${queryString((input.query ?? {}) as Params)}`;
-  const content = input.body && { body: JSON.stringify(input.body), headers: { "Content-Type": "application/json" } };
-  const response = await fetch(url, { method, signal, cache: "no-store", ...content }).catch(() => undefined);
+  const body = input.body && JSON.stringify(input.body);
+  const headers = { ...sessionHeaders(), ...(body && { "Content-Type": "application/json" }) };
+  const response = await fetch(url, { method, signal, cache: "no-store", headers, body }).catch(() => undefined);
   const answer = await response?.json().catch(() => undefined);
   // What is not JSON comes from a proxy in front of the daemon.
   if (!response || answer === undefined) throw new ApiError(0, "The daemon does not answer.");
   if (!response.ok) throw new ApiError(response.status, answer.error);
   return answer;
 }
+
+export const logIn = async (body: Api["POST /session"]["body"]) => keepSession((await call("POST /session", { body })).secret);
+
+export const logOut = () => call("DELETE /session").then(forgetSession);
 
 /** Has everything on the page ask again now. */
 export const refresh = () => dispatchEvent(new Event("refresh"));

@@ -1,5 +1,5 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { call, refresh, useLive, useTask } from "./api";
+import { logOut, refresh, useLive, useTask } from "./api";
 import type { OverviewOverview } from "./api.gen";
 import icon from "./icon.svg";
 import { Keys, useKeys } from "./keys";
@@ -80,19 +80,13 @@ function Frame({ overview, error, away, waiting }: Daemon) {
           <button type="button" class="wide" onClick={() => setHelp(true)}>
             Shortcuts
           </button>
-          <button
-            type="button"
-            title={session && `${session.name}, ${session.role}`}
-            onClick={() => startSignOut(() => call("DELETE /session")).then(refresh)}
-          >
+          <button type="button" title={session && `${session.name}, ${session.role}`} onClick={() => startSignOut(logOut).then(refresh)}>
             Sign out
           </button>
         </div>
       </header>
       <main class={away ? "stack stale" : "stack"}>
-        <Failure
-          error={signOut.error && `You are still signed in. ${signOut.error} Sign out again later, or delete this site's cookies.`}
-        />
+        <Failure error={signOut.error && `You are still signed in. ${signOut.error} Sign out again later, or delete this site's data.`} />
         <Failure error={error} />
         {session && <UsedLink role={session.role} />}
         {place.params.unknownHost && (

@@ -1,11 +1,14 @@
 import { render } from "preact";
 import { App } from "./app";
 import { rememberScrolling } from "./location";
+import { redeemLink } from "./login-link";
 import { followTheme } from "./theme";
 import { restoreView } from "./wanted-view";
 import "./style.css";
 
 followTheme();
-restoreView();
-rememberScrolling();
-render(<App />, document.body);
+redeemLink().then(() => {
+  restoreView();
+  rememberScrolling();
+  render(<App />, document.body);
+});

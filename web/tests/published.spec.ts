@@ -32,7 +32,7 @@ test("the dashboard works under dashboard.url, through the host's own nginx", as
     await page.goto(publicUrl);
     await expect(page).toHaveURL(`${url}/#/routes?q=edge1`);
     await expect(row(page, "")).toHaveText([/edge1\.example\.com.*shop\/dashboard\/80/]);
-    expect(await page.context().cookies()).toMatchObject([{ name: "__Host-headgate", secure: true, httpOnly: true }]);
+    expect(await page.context().cookies()).toEqual([]);
   });
 
   await test.step("an action is recorded with the client's address", async () => {
@@ -58,11 +58,11 @@ test("the dashboard works under dashboard.url, through the host's own nginx", as
     await expect(page.getByRole("banner")).toContainText("live");
   });
 
-  await test.step("a sign-out removes the cookie, and a token signs in again", async () => {
+  await test.step("a sign-out removes the session, and a token signs in again", async () => {
     await follow(page, "Overview");
     await page.getByRole("button", { name: "Sign out" }).click();
     await expect(main).toContainText("Sign in to headgate");
-    expect(await page.context().cookies()).toEqual([]);
+    expect(await page.evaluate(() => localStorage.getItem("session"))).toBeNull();
     await page.getByLabel("Token", { exact: true }).fill(await gateway.command("token", "create", "wall"));
     await page.keyboard.press("Enter");
     await expect(card(page, "Edge hosts")).toBeVisible();

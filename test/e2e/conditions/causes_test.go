@@ -162,6 +162,7 @@ func hostCauses() []cause {
 		}},
 		{health.ACMEFailing, statusFails, func(h *host) { h.ACME = []string{"the clock is wrong"} }},
 		{health.TracingFailing, noFailure, func(h *host) { h.Tracing.Error = "refused" }},
+		{health.DashboardPortTaken, noFailure, func(h *host) { h.Conditions.Add(health.DashboardPortTaken, "nc listens on 127.0.0.1:9792") }},
 		{health.ConfigRefused, statusFails, func(h *host) { h.RefusedConfig = "unknown key" }},
 		{health.RestartPending, statusFails, func(h *host) { h.PendingRestart = []string{"stateDir"} }},
 		{health.DirectivesRefused, statusFails, func(h *host) { h.RefusedIncludes = []string{"site.conf"} }},

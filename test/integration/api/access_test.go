@@ -19,12 +19,19 @@ import (
 	"headgate/test/kit/product"
 )
 
-// sessionCookieHeader checks the attributes of the session cookie in a login response, and returns a Cookie header that sends it back.
-func sessionCookieHeader(t *testing.T, response httpclient.Response) string {
+// sessionHeader returns the header that sends back the session of a login response.
+func sessionHeader(t *testing.T, response httpclient.Response) string {
 	t.Helper()
-	assertContains(t, response.Header.Get("Set-Cookie"), "HttpOnly", "SameSite=Strict")
-	pair, _, _ := strings.Cut(response.Header.Get("Set-Cookie"), ";")
-	return "Cookie: " + pair
+	if cookies := response.Cookies(); len(cookies) > 0 {
+		t.Errorf("the login sets %v, which a browser would also send to other ports", cookies)
+	}
+	return "X-Headgate-Session: " + decode[dashboard.Login](t, response.Body).Secret
+}
+
+// loginBody returns what the page of a login link posts.
+func loginBody(link string) string {
+	_, code, _ := strings.Cut(link, "=")
+	return `{"code": "` + code + `"}`
 }
 
 func TestAuthenticationAndAuthorization(t *testing.T) {
@@ -33,13 +40,14 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	sameOrigin := "Origin: http://" + h.dashboardAddr
 	viewerToken := h.runCLI(t, 0, "token", "create", "wall")
 	loginLink := h.runCLI(t, 0, "dashboard")
-	// A HEAD request must not use up the one-time link.
-	sendRequest(t, anyStatus, "HEAD", loginLink, "")
-	cookie := sessionCookieHeader(t, sendRequest(t, 303, "GET", loginLink, ""))
+	// Neither a link preview nor a browser's prerendering may use up the one-time link.
+	assertContains(t, sendRequest(t, 200, "GET", loginLink, "").Body, "<script")
+	sendRequest(t, 503, "GET", loginLink, "", "Sec-Purpose: prefetch;prerender")
+	session := sessionHeader(t, h.callAPI(t, 200, "POST /session", loginBody(loginLink), noToken))
 
 	t.Run("every operation asks for its role", func(t *testing.T) {
 		for _, operation := range append(daemon.Operations(), api.Stream()) {
-			if operation.IsEvent() {
+			if operation.IsEvent() || operation.ID == "getOpenAPI" {
 				continue
 			}
 			route := operation.Method + " " + regexp.MustCompile(`\{.*?\}`).ReplaceAllString(operation.Path, "x")
@@ -63,10 +71,8 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	})
 
 	t.Run("a link works once", func(t *testing.T) {
-		assertContains(t, h.callAPI(t, 200, "GET /session", "", noToken, cookie).Body, "for alice", `"role":"admin"`)
-		if again := sendRequest(t, 303, "GET", loginLink, ""); len(again.Cookies()) > 0 {
-			t.Error("the link opened a second session")
-		}
+		assertContains(t, h.callAPI(t, 200, "GET /session", "", noToken, session).Body, "for alice", `"role":"admin"`)
+		assertContains(t, h.callAPI(t, 401, "POST /session", loginBody(loginLink), noToken).Body, "the link has been used")
 	})
 
 	t.Run("Host and Origin are checked", func(t *testing.T) {
@@ -80,16 +86,13 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 		}
 		// localhost is accepted with another port, as with an SSH tunnel.
 		h.callAPI(t, 200, "GET /status", "", "Host: localhost:2222", "Origin: http://localhost:2222")
-		// To prevent cross-site request forgery, a cookie counts only for the dashboard's own origin, and a write must name that origin.
-		// POST /accept stands for any write.
-		h.callAPI(t, 403, "POST /accept", "", noToken, cookie)
-		h.callAPI(t, 403, "GET /status", "", noToken, cookie, "Sec-Fetch-Site: same-site")
-		h.callAPI(t, 200, "POST /accept", "", noToken, cookie, sameOrigin)
+		h.callAPI(t, 401, "GET /status", "", noToken, session, "Host: localhost:2222")
+		h.callAPI(t, 200, "POST /accept", "", noToken, session, sameOrigin)
 	})
 
 	t.Run("revoking a token ends what it opened", func(t *testing.T) {
 		token := h.runCLI(t, 0, "token", "create", "brief")
-		session := sessionCookieHeader(t, h.callAPI(t, 200, "POST /session", `{"token": "`+token+`"}`, noToken, sameOrigin))
+		session := sessionHeader(t, h.callAPI(t, 200, "POST /session", `{"token": "`+token+`"}`, noToken, sameOrigin))
 		stream := openStream(t, "GET", "http://"+h.dashboardAddr+"/api/v1/events", "", session)
 		awaitLine(t, stream, "retry") // the first line of the server-sent event stream
 		h.runCLI(t, 0, "token", "revoke", "brief")
@@ -114,7 +117,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	stored, err := os.ReadFile(filepath.Join(h.Dir, "state", "credentials.json"))
 	product.Must(t, err)
 	_, loginCode, _ := strings.Cut(loginLink, "=")
-	_, sessionID, _ := strings.Cut(cookie, "=")
+	_, sessionID, _ := strings.Cut(session, " ")
 	assertNotContains(t, string(stored)+h.Log.String()+h.runCLI(t, 0, "token", "list"), h.token, viewerToken, loginCode, sessionID)
 
 	// Restart the daemon while the dashboard's port is in use. The daemon binds the port once it is free, and the old session still works.
@@ -123,10 +126,22 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	product.Must(t, err)
 	h.start(t)
 	assertContains(t, h.runCLI(t, 1, "dashboard"), "address already in use", "dashboard.listen")
+	assertContains(t, h.runCLI(t, 0, "status"), "DashboardPortTaken", fmt.Sprintf("PID %d", os.Getpid()), h.dashboardAddr)
 	product.Must(t, portBlocker.Close())
 	h.awaitLog(t, "the dashboard is served")
-	h.callAPI(t, 200, "DELETE /session", "", noToken, cookie, sameOrigin)
-	h.callAPI(t, 401, "GET /session", "", noToken, cookie)
+	assertNotContains(t, h.runCLI(t, 0, "status"), "DashboardPortTaken")
+	h.callAPI(t, 200, "DELETE /session", "", noToken, session, sameOrigin)
+	h.callAPI(t, 401, "GET /session", "", noToken, session)
+}
+
+func TestManagedDaemonsMayShareTheDashboardsPort(t *testing.T) {
+	t.Parallel()
+	first := newHost(t, standalone).start(t)
+	second := newHost(t, "")
+	second.dashboardAddr = first.dashboardAddr
+	second.configure(standalone)
+	assertContains(t, second.start(t).runCLI(t, 1, "dashboard"), "address already in use")
+	assertNotContains(t, second.runCLI(t, 0, "status"), "DashboardPortTaken")
 }
 
 func TestProxyListenerWinsPortConflictWithDashboard(t *testing.T) {
@@ -162,10 +177,9 @@ spec: {rules: [{host: edge.test, http: {paths: [{path: /, pathType: Prefix, back
 	sendRequest(t, 403, "GET", "http://"+h.HTTP+"/api/v1/status", "", hostHeader, bearer(h.token))
 
 	link := decode[dashboard.Link](t, h.runCLI(t, 0, "dashboard", "-o", "json"))
-	login := sendRequest(t, 303, "GET", public+strings.TrimPrefix(link.PublicURL, "https://edge.test"), "", hostHeader)
-	assertContains(t, login.Header.Get("Set-Cookie"), "__Host-", "Secure")
-	stream := openStream(t, "GET", public+"/api/v1/events?types=audit", "", hostHeader, sessionCookieHeader(t, login))
-	sendRequest(t, 200, "POST", public+"/api/v1/accept", "", hostHeader, sessionCookieHeader(t, login), "Origin: https://edge.test")
+	login := sendRequest(t, 200, "POST", public+"/api/v1/session", loginBody(link.PublicURL), hostHeader)
+	stream := openStream(t, "GET", public+"/api/v1/events?types=audit", "", hostHeader, sessionHeader(t, login))
+	sendRequest(t, 200, "POST", public+"/api/v1/accept", "", hostHeader, sessionHeader(t, login), "Origin: https://edge.test")
 	awaitLine(t, stream, `for alice from 127.0.0.1","action":"accept"`)
 
 	// Another namespace cannot add a path to the dashboard's hostname.

@@ -4,10 +4,10 @@ package demo_test
 import (
 	"fmt"
 	"net/http"
-	"net/http/cookiejar"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"headgate/api"
@@ -67,11 +67,10 @@ func TestDemoFailsOverAndLeavesNoProcess(t *testing.T) {
 	}
 
 	// The link leads to the dashboard of edge1. It must work although the cable of edge1 is still pulled.
-	jar, err := cookiejar.New(nil)
-	product.Must(t, err)
-	browser := httpclient.Client{Jar: jar}
-	origin := "http://" + browser.Get(t.Context(), link).Must(t).Request.URL.Host
-	if got := browser.Get(t.Context(), origin+api.Prefix+"/status", "Origin: "+origin).Must(t); got.Status != http.StatusOK {
+	var browser httpclient.Client
+	origin, code, _ := strings.Cut(link, "/login?code=")
+	redeem := httpclient.Request{Method: http.MethodPost, URL: origin + api.Prefix + "/session", Body: `{"code": "` + code + `"}`}
+	if got := browser.Do(t.Context(), redeem).Must(t); got.Status != http.StatusOK {
 		t.Errorf("the dashboard link has not signed the browser in: %d %s", got.Status, got.Body)
 	}
 

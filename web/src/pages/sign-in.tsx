@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { call, refresh, useTask } from "../api";
+import { logIn, refresh, useTask } from "../api";
 import { Card, Command, Failure, Notice } from "../parts/basics";
 import { forgetView } from "../wanted-view";
 
@@ -9,7 +9,7 @@ export function SignIn() {
   const submit = (event: Event) => {
     event.preventDefault();
     start(async () => {
-      await call("POST /session", { body: { token: token.trim() } });
+      await logIn({ token: token.trim() });
       history.replaceState(null, "", location.pathname + location.hash);
       forgetView();
       refresh();
