@@ -169,7 +169,7 @@ function _M.new(pdk)
             return nil, request_or_error
         end
         local request = request_or_error
-        request.head = subrequest_writer.head(conf.subrequest_headers, request, r)
+        request.head = subrequest_writer.head(conf.subrequest_headers, request, upstream, r)
         r:permit(request, "check")
         local response, err = pdk.call(upstream, request)
         if not response then

@@ -91,15 +91,23 @@ local function add_default_headers(prepared, r)
     -- Send X-Forwarded-Proto only if the authentication server is a backend of this gateway, because such a server gets the header with its
     -- ordinary requests too.
     add_default(custom, "X-Forwarded-Proto", prepared.server_is_backend and scheme or "")
-    add_default(custom, "CDN-Loop", read_variable(r, "hg_loop", value_buffer)) -- lets headgate detect request loops (RFC 8586)
     add_default(custom, "X-Request-ID", read_variable(r, "headgate_request_id", value_buffer))
 end
 
-function _M.head(prepared, subrequest, r)
+--- CDN-Loop (RFC 8586) ends request loops, but Anubis challenges every client whose request has it. So a server in the cluster gets it
+-- only after a subrequest has come back. X-Sent-From reveals that, unless the route replaces this header.
+local function may_loop(prepared, upstream, r)
+    return upstream.outside or prepared.custom_by_name["x-sent-from"] or r.get("http_x_sent_from")
+end
+
+function _M.head(prepared, subrequest, upstream, r)
     head_writer.begin(subrequest.method, subrequest.target, subrequest.host)
     local client_headers, header_count = r.header_list(true)
     head_writer.pass_on(prepared.dropped, client_headers, header_count)
     add_default_headers(prepared, r)
+    if may_loop(prepared, upstream, r) then
+        add_default(prepared.custom_by_name, "CDN-Loop", read_variable(r, "hg_loop", value_buffer))
+    end
     local custom_writers = prepared.custom_writers
     for i = 1, #custom_writers do
         local header = custom_writers[i]
