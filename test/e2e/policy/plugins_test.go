@@ -38,12 +38,12 @@ func TestPluginCommands(t *testing.T) {
 	run(0, "plugin", "new", "tenant")
 	expectOutputContains(t, run(1, "plugin", "new", "tenant.lua"), "tenant.lua exists already")
 
-	// The 46 cases are in the files <plugin>.test.yaml.
+	// The 59 cases are in the files <plugin>.test.yaml.
 	product.Must(t, os.CopyFS(dir, os.DirFS("../../../examples/plugins")))
 	product.Must(t, os.CopyFS(dir, os.DirFS("testdata/plugins")))
 	output := run(0, "plugin", "test", "tenant.lua", "metered.lua", "interface.lua", "ban.lua", "banner.lua", "audit.lua",
-		"crowdsec.lua", "reshape.lua", "blocklist.lua")
-	expectOutputContains(t, output, "46 passed, 0 failed")
+		"crowd.lua", "crowdsec.lua", "reshape.lua", "blocklist.lua")
+	expectOutputContains(t, output, "59 passed, 0 failed")
 
 	// A test case can set the Host header. The first two cases use the same host, and each must still get its own backend.
 	product.Replace(t, filepath.Join(dir, "host.lua"), `return { access = function(r) if r.host ~= "shop.test" then r:respond(421) end end }`)
@@ -116,6 +116,7 @@ func TestPlugins(t *testing.T) {
 	}
 	s.testOutgoingCalls()
 	s.testCrowdSecPlugin()
+	s.testCrowdPlugin()
 	s.testWithCompressionAndCache()
 	s.testSetBody()
 

@@ -102,7 +102,7 @@ func TestPackageContainsRequiredFiles(t *testing.T) {
 		"/usr/share/doc/headgate/third-party-licenses.gz",
 		"/usr/share/polkit-1/rules.d/50-headgate.rules", "/etc/logrotate.d/headgate", "/usr/share/headgate/alerts.yaml",
 		"/usr/share/headgate/grafana.json",
-		"/usr/share/headgate/plugins/ban.lua", "/usr/share/headgate/plugins/ban.test.yaml",
+		"/usr/share/headgate/plugins/ban.lua", "/usr/share/headgate/plugins/ban.test.yaml", "/usr/share/headgate/plugins/crowd.lua",
 	} {
 		if !strings.Contains(string(out), " ."+file+"\n") {
 			t.Errorf("%s is missing", file)
