@@ -83,6 +83,9 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 	if isMisplacedOwnAnnotation && snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
 		return Finding{Description: describeAnnotation(name, "for Ingresses only")}, true
 	}
+	if snapshot.ChoosesNetwork(name, value) {
+		return Finding{Description: describeAnnotation(name, "another load balancer"), Effect: MayExpose}, true
+	}
 	for i := range r.products {
 		product := &r.products[i]
 		shortName, hasOwnPrefix := strings.CutPrefix(name, r.prefix)

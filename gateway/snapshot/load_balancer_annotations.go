@@ -33,7 +33,8 @@ func ClientCertificateAnnotation(annotations map[string]string) string {
 	return ""
 }
 
-// ChoosesNetwork reports whether an annotation of another load balancer chooses where a Service's address is reachable.
+// ChoosesNetwork reports whether an annotation of another load balancer chooses where a Service's address is reachable. The daemon
+// and the migrations share this list.
 func ChoosesNetwork(name, value string) bool {
 	switch name {
 	case kubeVIPPrefix + "serviceInterface", "service.cilium.io/node", "service.cilium.io/node-selector", "purelb.io/service-group",
@@ -41,13 +42,14 @@ func ChoosesNetwork(name, value string) bool {
 		return true
 	case "service.cilium.io/type":
 		return value != "LoadBalancer"
-	case "service.beta.kubernetes.io/aws-load-balancer-scheme", "networking.gke.io/load-balancer-type":
-		return strings.EqualFold(value, "internal")
 	}
-	// Most clouds have a switch such as service.beta.kubernetes.io/azure-load-balancer-internal.
-	isCloudSwitch := strings.HasPrefix(name, "service.beta.kubernetes.io/") &&
-		(strings.HasSuffix(name, "-load-balancer-internal") || strings.HasSuffix(name, "-internal-load-balancer"))
-	return isCloudSwitch && value != "false"
+	clouds := strings.Fields(`service.beta.kubernetes.io service.kubernetes.io cloud.google.com networking.gke.io yandex.cloud
+		load-balancer.hetzner.cloud oci-network-load-balancer.oraclecloud.com`)
+	// A cloud has the word either in the name (azure-load-balancer-internal: "true") or in the value (load-balancer-type: Internal).
+	domain, setting, _ := strings.Cut(name, "/")
+	isSwitch := strings.Contains(setting, "internal") || setting == "scw-loadbalancer-private" || setting == "disable-public-network"
+	return slices.Contains(clouds, domain) &&
+		(isSwitch && value != "false" || strings.EqualFold(value, "internal") || strings.EqualFold(value, "intranet"))
 }
 
 func concernsLoadBalancer(name, value string) bool {

@@ -96,8 +96,6 @@ func ingressControllers() []Product {
 		Name: "Skipper", AnnotationPrefixes: words("zalando.org/"), Annotations: words("skipper-filter skipper-predicate"),
 	}, {
 		Name: "Kubernetes", AnnotationPrefixes: words("service.beta.kubernetes.io/"), Annotations: words("load-balancer-source-ranges"),
-		WarningAnnotations: words(
-			"aws-load-balancer-internal aws-load-balancer-scheme azure-load-balancer-internal openstack-internal-load-balancer"),
 	}, {
 		Name: "Higress", AnnotationPrefixes: words("higress.io/"),
 		Annotations: words("whitelist-source-range blacklist-source-range auth-type auth-secret auth-tls-secret"),
@@ -173,7 +171,7 @@ func gatewayControllers() []Product {
 		},
 	}, {
 		Name: "GKE", AnnotationPrefixes: strings.Fields("cloud.google.com/ beta.cloud.google.com/ networking.gke.io/"),
-		WarningAnnotations: []string{"load-balancer-type"}, ServiceAnnotations: []string{"backend-config"},
+		ServiceAnnotations: []string{"backend-config"},
 		Policies: []PolicyKind{
 			{
 				APIVersion: "networking.gke.io/v1", Kind: "GCPBackendPolicy", Resource: "gcpbackendpolicies",

@@ -62,7 +62,7 @@ An annotation in the table below does not block traffic in these cases:
 headgate applies annotations under 'annotationsPrefix' and [typed annotations](annotations.md) only to Ingresses.
 A route or Gateway fails closed if it has such an annotation that restricts access.
 
-An annotation that redirects, or selects a private entry point or load balancer, causes only a warning:
+An annotation that redirects, selects a private entry point, or chooses the network of another load balancer, causes only a warning:
 **headgate serves the backend on its own addresses**.
 The exception is a Traefik entry point in [an adopted class](../migration/from-other-gateways.md#replace-a-middleware-or-plugin),
 where the paths fail closed.

@@ -83,6 +83,7 @@ func TestIgnoredExposureGetsAWarning(t *testing.T) {
 		"kube-vip.io/serviceInterface: eth1", "service.cilium.io/node: edge", "service.cilium.io/node-selector: a=b",
 		"service.cilium.io/type: ClusterIP", "purelb.io/service-group: private", "loxilb.io/poolSelect: private",
 		"service.beta.kubernetes.io/azure-load-balancer-internal: 'true'", "networking.gke.io/load-balancer-type: Internal",
+		"load-balancer.hetzner.cloud/disable-public-network: 'true'", "service.beta.kubernetes.io/do-loadbalancer-network: INTERNAL",
 	} {
 		c.applyLoadBalancer("x", annotation, "")
 		expectAdmitted(t, c.expect("x .1:25", "reachable wherever its pool is"), "198.51.100.7 198.51.100.8 2001:db8::7")
