@@ -75,7 +75,7 @@ func matchWholePath(pattern, path string) (bool, error) {
 
 // folderNeighbors describes the other rules around the folder /a/.
 type folderNeighbors struct {
-	hasExactBarePath   bool // a rule names /a exactly
+	hasExactBarePath   bool // a rule names /a exactly, or has a regex that matches /a but not /a/
 	isBarePathStricter bool // such a rule refuses requests that the folder's rule admits
 	// hasRival means that another rule matches /a/. An exact path outranks all other matches, so it would take that rule's requests. Rules
 	// with the same string prefix lose none, because each of them gets the exact path.
@@ -86,8 +86,10 @@ type folderNeighbors struct {
 func (c *Conversion) neighborsOfFolder(r *Route, rule *Rule) (n folderNeighbors) {
 	bare := rule.barePath()
 	c.eachCompetingMatch(r, func(otherRoute *Route, other *Rule, m gatewayv1.HTTPRouteMatch) {
-		switch kind, path := PathOf(m); {
-		case kind == gatewayv1.PathMatchExact && path == bare:
+		kind, path := PathOf(m)
+		namesOnlyBarePath := kind == gatewayv1.PathMatchRegularExpression && regexMayMatch(path, bare) && !regexMayMatch(path, bare+"/")
+		switch {
+		case kind == gatewayv1.PathMatchExact && path == bare, namesOnlyBarePath:
 			n.hasExactBarePath = true
 			n.isBarePathStricter = n.isBarePathStricter || refusesMore(otherRoute.policiesOf(other), r.policiesOf(rule)) ||
 				otherRoute.ruleRestrictsAccess(other) && !r.ruleRestrictsAccess(rule)

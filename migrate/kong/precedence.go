@@ -95,7 +95,8 @@ func rivalBypassesChecks(protected, rival selector, ofProtectedRule []selector) 
 
 // blockBarePath handles a prefix with a trailing slash. For example, /a/ is public, and "/" needs an API key. Kong sends the "bare" path /a
 // to the protected rule. In Gateway API, the prefix /a/ also matches /a, which would become public. To prevent that, blockBarePath adds a
-// rule that responds to exactly /a with 404. In this example, s is the selector of the public rule.
+// rule that responds to exactly /a with 410. Beside a 404, the proxy would take /a/ for a bypass, and refuse it. In this example, s is the
+// selector of the public rule.
 func (s selector) blockBarePath(neighbors func(selector) []selector) {
 	// In the example, s.StringPrefix is /a/, and s.literalPrefix is the bare path /a.
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" {
@@ -112,10 +113,10 @@ func (s selector) blockBarePath(neighbors func(selector) []selector) {
 	}
 	match := s.rule.Matches[0]
 	match.Path = framework.Exact(s.literalPrefix).Path
-	s.reportField.Differs("%s without the trailing slash gets 404, because Kong sends it to a rule that restricts access", s.literalPrefix)
+	s.reportField.Differs("%s without the trailing slash gets 410, because Kong sends it to a rule that restricts access", s.literalPrefix)
 	s.route.Rules = append(s.route.Rules, &framework.Rule{
 		HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{match}}, From: s.From,
-		Policies: []*framework.Policy{s.Policy(s.reportField, "not-found", framework.Map{"respond": framework.Map{"status": 404}})},
+		Policies: []*framework.Policy{s.Policy(s.reportField, "gone", framework.Map{"respond": framework.Map{"status": 410}})},
 	})
 }
 
