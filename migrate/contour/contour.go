@@ -39,11 +39,10 @@ func Product() framework.Product {
 		},
 		Controllers: []string{annotationPrefix}, ClassNameHints: []string{defaultClass},
 		Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
-		TypicalValues:       typicalValues,
-		AccessControlValues: []string{"configInline", "existingConfigMap"},
-		Annotations:         []string{annotationPrefix},
-		Harmless:            []string{annotationPrefix + "max-*", annotationPrefix + "num-retries", annotationPrefix + "per-try-timeout"},
-		Convert:             convert, FeatureTable: conversionTable(),
+		TypicalValues: typicalValues,
+		Annotations:   []string{annotationPrefix},
+		Harmless:      []string{annotationPrefix + "max-*", annotationPrefix + "num-retries", annotationPrefix + "per-try-timeout"},
+		Convert:       convert, FeatureTable: conversionTable(),
 	}
 }
 

@@ -53,7 +53,8 @@ func (c *converter) collectConfigFiles() (files []framework.Field) {
 		}
 		files = append(files, helmValues.Get("configInline"))
 		c.ChartExposure(helmValues, helmValues.Get("envoy.service"))
-		c.MarkIfInternal(helmValues.Get("commonAnnotations"))
+		c.AddBalancer("", helmValues.Get("envoy.service"))
+		c.AddBalancer("", helmValues.Get("commonAnnotations"))
 		if len(c.Workloads()) == 0 {
 			c.addRelease(helmValues)
 		}
@@ -82,7 +83,7 @@ func (c *converter) collectConfigResources() (specs []framework.Field) {
 	}
 	for _, resource := range c.Objects(kindContourDeployment) {
 		specs = append(specs, resource.Get("spec.runtimeSettings"))
-		c.ReportRestrictionsOfAll(resource.Get("spec.envoy.networkPublishing.serviceAnnotations"))
+		c.ReportPassedOn(resource.Get("spec.envoy.networkPublishing.serviceAnnotations"))
 		if f := resource.Get("spec.envoy.networkPublishing.type"); f.Peek() == "ClusterIPService" {
 			c.CloseAll(f,
 				"Contour is reachable only inside the cluster, but headgate would expose its routes at the edge; "+

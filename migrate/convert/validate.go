@@ -258,23 +258,8 @@ func (m *migration) reportRejectedListener(parent *framework.Manifest, listener 
 		switch {
 		case ref.section == name:
 			m.Verdicts[ref.source].AddFindings(finding)
-		case ref.section == "" && portFits && hostnamesOverlap(ref.hostnames, hostname):
+		case ref.section == "" && portFits && framework.ShareHost(ref.hostnames, []string{hostname}):
 			m.Verdicts[ref.source].AddFindings(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
 		}
 	}
-}
-
-func hostnamesOverlap(hosts []string, listener string) bool {
-	if len(hosts) == 0 || listener == "" {
-		return true
-	}
-	covers := func(pattern, name string) bool {
-		if suffix, isWildcard := strings.CutPrefix(pattern, "*"); isWildcard {
-			return strings.HasSuffix(name, suffix)
-		}
-		return pattern == name
-	}
-	return slices.ContainsFunc(hosts, func(host string) bool {
-		return covers(host, listener) || covers(listener, host)
-	})
 }

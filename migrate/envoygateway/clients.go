@@ -156,7 +156,7 @@ func (c conversion) mayFilterBySourceAddress(withOneHop []*framework.Gateway) bo
 			return strings.Contains(objectJSON, `"`+field+`"`)
 		})
 	}
-	if uses("EnvoyProxy", "loadBalancerSourceRanges") || len(framework.SourceRangesIn(c.configurations...)) > 0 {
+	if uses("EnvoyProxy", "loadBalancerSourceRanges") || len(framework.RestrictionsOf(c.configurations).Ranges) > 0 {
 		return true
 	}
 	// An IP rule of a SecurityPolicy checks the source address if its Gateway is not in withOneHop.

@@ -39,7 +39,7 @@ func Product() framework.Product {
 			},
 			{
 				From: "EnvoyProxy `envoyService`, also merged or as the default", To: "`addresses`, annotations of external-dns, `clients`",
-				Note: "pods, logs and telemetry are left out. One that is named, but not in the input, fails closed",
+				Note: "pods, logs and telemetry are left out. One that is not in the input, or whose merge is uncertain, fails closed",
 			},
 			{
 				From: "EnvoyProxy `preserveRouteOrder`", To: "further matches that keep the order of a route's rules",

@@ -3,17 +3,19 @@ package envoygateway
 import (
 	"cmp"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/gateway/foreign"
+	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 )
 
 const (
-	envoyServicePath  = "provider.kubernetes.envoyService."
+	envoyService      = "provider.kubernetes.envoyService"
+	envoyServicePath  = envoyService + "."
 	defaultController = "gateway.envoyproxy.io/gatewayclass-controller"
 )
 
@@ -22,17 +24,10 @@ func readConfigurations(c *framework.Conversion) (all []framework.Field) {
 	for _, configMap := range c.Objects("ConfigMap") {
 		all = append(all, configMap.Get("data").Key("envoy-gateway.yaml").YAML())
 	}
-	for _, values := range c.ValuesOfChart("gateway-helm") {
+	for _, values := range c.ValuesOfCharts("config.envoyGateway.envoyProxy."+envoyService, "gateway-helm", "envoy-gateway") {
 		all = append(all, values.Get("config.envoyGateway"))
-		c.ReportOverridesBelow(values, "config.envoyGateway.envoyProxy."+envoyServicePath, mayRestrictService)
 	}
 	return slices.DeleteFunc(all, func(f framework.Field) bool { return !f.Key("envoyProxy").Exists() })
-}
-
-// mayRestrictService judges a single value below envoyService.
-func mayRestrictService(name, value string) bool {
-	mayBePrivate := name == "type" && value != "LoadBalancer" && value != "NodePort"
-	return mayBePrivate || strings.HasPrefix(name, "patch") || strings.HasSuffix(name, "source-ranges")
 }
 
 // envoyProxySpecsOf returns the specs of the EnvoyProxies that configure a Gateway: the one that the Gateway names, the one that its
@@ -59,6 +54,16 @@ func (c conversion) envoyProxySpecsOf(g *framework.Gateway) (specs policyStack) 
 		}
 	}
 	return specs
+}
+
+// isMergeUncertain reports whether the input lacks what an EnvoyProxy merges with, or has defaults that contradict each other.
+func (c conversion) isMergeUncertain(specs policyStack) bool {
+	defaults := slices.DeleteFunc(slices.Clone(specs), isEnvoyProxy)
+	differs := func(spec framework.Field) bool {
+		return !reflect.DeepEqual(spec.Get(envoyService).Peek(), defaults[0].Get(envoyService).Peek())
+	}
+	lacksBase := len(specs) == 1 && isEnvoyProxy(specs[0]) && mergesWithNext(specs[0]) && !c.ReadsCluster()
+	return lacksBase || slices.ContainsFunc(defaults, differs)
 }
 
 func mergesWithNext(spec framework.Field) bool {
@@ -97,26 +102,26 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 				"keep its routes on Envoy Gateway, or change envoyService in the input to a plain LoadBalancer with the clients' " +
 				"loadBalancerSourceRanges, and convert again")
 	}
-	ranges := specs.get(envoyServicePath + "loadBalancerSourceRanges")
-	if len(ranges.Items()) > 0 && !foreign.IsOpenAllowlist(framework.NetworksOf(ranges)) {
-		c.convertSourceRanges(ranges, g)
+	if c.isMergeUncertain(specs) {
+		g.Source.Get("spec.listeners").FailClosed("its EnvoyProxies cannot be merged with certainty, and may restrict its clients; " +
+			"read the live cluster with --kubeconfig")
 	}
+	descriptions := []framework.Field{specs.get(envoyServicePath + "loadBalancerSourceRanges")}
 	for _, patch := range serviceMaps(specs, "patch") {
-		// A JSON patch, which is a list of operations, is not analyzed, so assume that it restricts the clients.
-		isJSONPatch := len(patch.Key("value").Items()) > 0
-		if patch.Get("value.spec.loadBalancerSourceRanges").Exists() || isJSONPatch {
+		if _, isMerged := patch.Key("value").Peek().(framework.Map); !isMerged { // The operations of a JSON patch are not analyzed.
 			patch.FailClosed("this patch may restrict access; set loadBalancerSourceRanges in envoyService instead")
 		}
-		framework.ReportRestrictions(patch.Get("value.metadata.annotations"), ranges.Items())
+		descriptions = append(descriptions, patch.Key("value"))
 	}
 	annotatedIPs := ""
 	var overridden []string
 	for _, annotations := range serviceMaps(specs, "annotations") {
 		annotations = annotations.Without(overridden)
 		overridden = append(overridden, annotations.Keys()...)
-		framework.ReportRestrictions(annotations, ranges.Items())
+		descriptions = append(descriptions, annotations)
 		annotatedIPs = cmp.Or(annotatedIPs, convertServiceAnnotations(g, annotations))
 	}
+	c.Restrict(framework.RestrictionsOf(descriptions), cmp.Or(descriptions[0].Object(), specs[0].Object()).Name, g)
 	loadBalancerIP := specs.get(envoyServicePath + "loadBalancerIP").Text()
 	if len(g.Spec.Addresses) == 0 {
 		addGatewayAddresses(g, loadBalancerIP+","+annotatedIPs)
@@ -132,8 +137,7 @@ func hasPrivateService(specs policyStack) bool {
 }
 
 func addGatewayAddresses(g *framework.Gateway, list string) {
-	addresses := strings.Fields(strings.ReplaceAll(list, ",", " "))
-	slices.Sort(addresses)
+	addresses := slices.Sorted(slices.Values(textfile.SplitList(list)))
 	for _, text := range slices.Compact(addresses) {
 		if _, err := netip.ParseAddr(text); err == nil {
 			g.Spec.Addresses = append(g.Spec.Addresses, gatewayv1.GatewaySpecAddress{Value: text})
@@ -157,23 +161,4 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 		}
 	}
 	return addresses
-}
-
-// With trusted proxies, loadBalancerSourceRanges and a `clients` policy are not equivalent: the ranges check the connection's source, but
-// the policy checks the forwarded client IP.
-func (c conversion) convertSourceRanges(f framework.Field, g *framework.Gateway) {
-	if c.trustedProxyCIDRs != nil { // headgate.yaml will have trustedProxies
-		f.FailClosed("with trusted proxies, headgate would check the forwarded client IP instead of the connection's source address; " +
-			"restrict access in a firewall instead")
-		return
-	}
-	policy := c.PolicyIn(g.Namespace, f, f.Object().Name, framework.Map{"clients": framework.Map{"allow": f.Texts()}})
-	g.Policies = append(g.Policies, policy)
-	// In Envoy Gateway, the ranges also protect the Gateway's TCP, UDP and TLS routes. headgate cannot apply a policy to those routes, so they
-	// must fail closed. Attaching the policy to them makes the framework do that.
-	for _, r := range c.Routes() {
-		if !r.IsHTTP() && slices.Contains(r.Gateways, g) {
-			r.Policies = append(r.Policies, policy)
-		}
-	}
 }

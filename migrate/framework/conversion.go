@@ -27,7 +27,11 @@ type Conversion struct {
 	// servesClassless is set if this product serves the Ingresses that name no class.
 	servesClassless bool
 	helmValues      []Field
-	// replacementServices maps a Helm release ("namespace/name") to the hand-written Services that expose its proxy. It is needed only for
+	// hasRelease is set if the input has a release of a product without Charts.
+	hasRelease bool
+	// balancers holds the descriptions of each load balancer of the product, by the name of its Service or by a releaseKey.
+	balancers map[string][]Field
+	// replacementServices maps a releaseKey to the hand-written Services that expose its proxy. It is needed only for
 	// releases whose own Service is private.
 	replacementServices map[string][]*Object
 	// proxies are the workloads that carry the traffic. They can differ from Workloads, as Kong's proxy and controller may run apart.
@@ -179,9 +183,6 @@ func (c *Conversion) Workloads() []*Object {
 // Installs reports whether the input shows how the product is installed, and not only its routes. Files do so if they contain a workload or
 // a Helm release of the product. A live cluster always does, because the migration sees everything that is installed there.
 func (in *Input) Installs(p Product) bool {
-	// This query must have no side effects, but c.Values may report external values that it cannot read. addReleaseValues skips that for a
-	// product without annotations, so clear them in this copy of p.
-	p.Annotations = nil
 	c := &Conversion{run: &run{in: in}, product: p}
 	return in.IsFromCluster || len(c.Workloads())+len(c.Values()) > 0
 }

@@ -50,7 +50,7 @@ func (c *Conversion) copyGatewayAPI() {
 			servedSpec(o).Decode(&g.Spec)
 			dropCoreGroup(g.Spec.Listeners)
 			c.closeForParameters(g)
-			checkInfrastructure(g)
+			reportPassedOn(o.Get("spec.infrastructure.annotations"))
 			c.gateways = append(c.gateways, g)
 		}
 	}

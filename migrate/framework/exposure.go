@@ -3,49 +3,25 @@ package framework
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"headgate/internal/lazyregexp"
 )
 
-// Exposure says who can reach an installation of the old gateway. headgate runs on the network edge, so a migration must not publish
-// the routes of a private installation by accident. For example, a Traefik with only a ClusterIP Service is Private, and its converted
-// routes fail closed.
-type Exposure int
-
-// The exposures, from the widest to the narrowest.
-const (
-	// Public is also assumed if the input does not say.
-	Public Exposure = iota
-	// Internal is a cloud's internal load balancer.
-	Internal
-	// Private is reachable only inside the cluster or a Tailscale network.
-	Private
-)
+// headgate runs on the network edge, so the routes of a private installation fail closed. An installation is private if it is reachable
+// only inside the cluster or a Tailscale network, such as a Traefik with only a ClusterIP Service.
 
 // adminService matches the names of Services for the proxy's admin API, dashboard or metrics, which carry no client traffic.
 var adminService = lazyregexp.New(`-(admin|manager|portal|portalapi|dashboard|metrics|status)$`)
 
-// ExposureOf determines the exposure of the old gateway's proxy, which is the workload that receives its traffic. services are the Services
-// that select the proxy, and podTemplate describes its pods. The second result is the input field that shows the exposure, such as a
-// Service's spec.type.
-//
-// The proxy is Private if clients can reach it only through private Services. An external Service for the admin API does not change that.
-func ExposureOf(services []*Object, podTemplate Field) (Exposure, Field) {
-	externalServices := slices.DeleteFunc(slices.Clone(services), isPrivateService)
-	servesExternalClients := slices.ContainsFunc(externalServices, func(s *Object) bool { return !adminService.MatchString(s.Name) })
-	privateIndex := slices.IndexFunc(services, isPrivateService)
-	onlyPrivateServices := privateIndex >= 0 && !servesExternalClients
-	// With a host port, clients can still reach the proxy at the address of its node.
-	if onlyPrivateServices && !listensOnNode(podTemplate) {
-		return Private, services[privateIndex].Get("spec.type")
+// PrivateServiceAmong returns a Service that shows that the old gateway's proxy is private, or nil. services are those that select the
+// proxy, and podTemplate describes its pods. An external Service for the admin API does not make the proxy public, but a host port does.
+func PrivateServiceAmong(services []*Object, podTemplate Field) *Object {
+	servesExternalClients := func(s *Object) bool { return !isPrivateService(s) && !adminService.MatchString(s.Name) }
+	at := slices.IndexFunc(services, isPrivateService)
+	if at < 0 || slices.ContainsFunc(services, servesExternalClients) || listensOnNode(podTemplate) {
+		return nil
 	}
-	for _, s := range externalServices {
-		if found := internalAnnotations(s.Get("metadata.annotations")); len(found) > 0 {
-			return Internal, found[0]
-		}
-	}
-	return Public, Field{}
+	return services[at]
 }
 
 func isPrivateService(s *Object) bool { return IsPrivate(s.Key("spec"), "ClusterIP") }
@@ -56,13 +32,10 @@ func isPrivateService(s *Object) bool { return IsPrivate(s.Key("spec"), "Cluster
 func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	c.proxies = append(c.proxies, proxy)
 	services := c.servicesOf(proxy)
-	if exposure, evidence := ExposureOf(services, proxy.Get("spec.template")); exposure == Private {
-		c.closePrivate(evidence)
+	if s := PrivateServiceAmong(services, proxy.Get("spec.template")); s != nil {
+		c.closePrivate(s.Get("spec.type"))
 	}
 	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
-	for _, s := range external {
-		c.MarkIfInternal(s.Get("metadata.annotations"))
-	}
 	if len(external) == 0 {
 		return services
 	}
@@ -71,30 +44,19 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 
 // ChartExposure reports the exposure of a proxy that the input describes only by the values of a Helm chart. If the proxy is private, all
 // converted routes fail closed. service is the section of the values that describes the proxy's Service, such as {type: ClusterIP}.
-//
-// Some users make the chart's own Service private, and expose the proxy with Services that they write by hand. ChartExposure returns those
-// "replacement" Services.
-func (c *Conversion) ChartExposure(values, service Field) []*Object {
-	if c.RunsInCluster() { // The real Services are then in the input, and ReadExposure reads them.
-		return nil
+func (c *Conversion) ChartExposure(values, service Field) {
+	// A live cluster has the real Services. A chart's Service is assumed to be a LoadBalancer unless the values say otherwise.
+	if c.RunsInCluster() || !IsPrivate(service, "LoadBalancer") {
+		return
 	}
-	c.MarkIfInternal(service.Key("annotations"))
-	if !IsPrivate(service, "LoadBalancer") { // A chart's Service is assumed to be a LoadBalancer unless the values say otherwise.
-		return nil
-	}
-	services := c.FindReplacementServices(values)
-	ports := map[string]bool{}
-	for _, s := range services {
-		for _, p := range s.Get("spec.ports").Items() {
-			ports[p.Key("port").peekText()] = true
-		}
+	var ports []string
+	for _, s := range c.FindReplacementServices(values) {
+		ports = append(ports, flattenValues("", s.Get("spec.ports"))...)
 	}
 	// The chart's own Service is private. The proxy is still public if other Services expose both HTTP and HTTPS, or it uses host ports.
-	exposesHTTPAndHTTPS := ports["80"] && ports["443"]
-	if !exposesHTTPAndHTTPS && !listensOnNode(values) {
+	if exposesBoth := slices.Contains(ports, "port=80") && slices.Contains(ports, "port=443"); !exposesBoth && !listensOnNode(values) {
 		c.closePrivate(service.Key("type"))
 	}
-	return services
 }
 
 // FindReplacementServices returns the public Services in the input that select a chart's proxy, and so replace the chart's own private
@@ -123,12 +85,9 @@ func (c *Conversion) FindReplacementServices(values Field) []*Object {
 	}
 	services := slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
 		exposesProxy := s.Namespace == namespace && !isPrivateService(s) && !adminService.MatchString(s.Name) && selectsProxy(s)
-		return !exposesProxy
+		return !exposesProxy || c.hasOnlyAdminPorts(s)
 	})
-	for _, s := range services {
-		c.MarkIfInternal(s.Get("metadata.annotations"))
-	}
-	c.replacementServices[values.object.Namespace+"/"+values.object.Name] = services
+	c.replacementServices[releaseKey(values)] = services
 	return services
 }
 
@@ -155,36 +114,6 @@ func IsPrivate(service Field, defaultType string) bool {
 	// value has the type any, so these comparisons are true only for an explicit false, and not for a missing key.
 	disabledInChart := service.Key("enabled").value == false || service.Key("create").value == false
 	return clusterOnly || onTailscale || disabledInChart
-}
-
-func internalAnnotations(annotations Field) (all []Field) {
-	for _, name := range annotations.Keys() {
-		// Clouds put the word either in the name (azure-load-balancer-internal: "true") or in the value (load-balancer-type: Internal).
-		f := annotations.Key(name)
-		// external-dns has an annotation internal-hostname, which says nothing about the load balancer.
-		internalByName := containsAny(name, []string{"internal", "scw-loadbalancer-private", "disable-public-network"}) &&
-			!strings.HasPrefix(name, "external-dns") && f.peekText() != "false"
-		internalByValue := strings.EqualFold(f.peekText(), "internal") || strings.EqualFold(f.peekText(), "intranet")
-		if internalByName || internalByValue {
-			all = append(all, f)
-		}
-	}
-	return all
-}
-
-// reportInternal returns the annotations of a Service that ask a cloud for an internal load balancer, and adds a warning about each to the
-// migration report.
-func reportInternal(annotations Field) []Field {
-	all := internalAnnotations(annotations)
-	for _, f := range all {
-		f.Differs("the old load balancer may be an internal one; if so, give the new Gateway a private address too")
-	}
-	return all
-}
-
-// MarkIfInternal makes all routes count as different if these annotations of a Service ask for an internal load balancer.
-func (c *Conversion) MarkIfInternal(annotations Field) {
-	c.affectsAllRoutes = append(c.affectsAllRoutes, reportInternal(annotations)...)
 }
 
 func (c *Conversion) closePrivate(evidence Field) {

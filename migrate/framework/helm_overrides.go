@@ -1,93 +1,146 @@
 package framework
 
 import (
+	"cmp"
+	"slices"
 	"strings"
 
-	"headgate/migrate/report"
+	"sigs.k8s.io/yaml"
+
+	"headgate/internal/lazyregexp"
 )
 
-// helmOverride is a single value that a release sets beside its values, as with Helm's --set. The migration does not apply it.
-type helmOverride struct {
-	field       Field
-	name, value string
-	// supportedField names the field of the release that the migration does read, and to which the user should move the value.
-	supportedField string
+// UnreadPart is a part of a Helm release that the migration does not apply: external values, a patch, or a single value as of --set.
+type UnreadPart struct {
+	Field
+	Message     string
+	MayRestrict bool
+	name        string // of a single value
 }
 
-// overridesOf returns those of spec.set in k3s, and the Helm parameters of a source in Argo CD.
-func overridesOf(values Field) (all []helmOverride) {
+func unreadPartsOf(values Field) (all []UnreadPart) {
 	release := values.object
-	for _, name := range release.Get("spec.set").Keys() {
-		f := release.Get("spec.set").Key(name)
-		all = append(all, helmOverride{f, name, f.peekText(), "valuesContent"})
+	addValue := func(f Field, name, value, readField string) {
+		if strings.HasPrefix(name, "global.") { // k3s and RKE2 set their image registry and networks there, which is not worth a finding.
+			return
+		}
+		part := UnreadPart{f, "this value is not read", !isHarmlessValue(name + "=" + value), name}
+		if part.MayRestrict {
+			part.Message += ", and may restrict access"
+		}
+		part.Message += "; write it into " + readField + ", and convert again"
+		all = append(all, part)
 	}
-	for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) {
-		if !source.contains(values) { // An Application can have several sources, and values belongs to only one of them.
+	for _, name := range release.Get("spec.set").Keys() { // k3s
+		f := release.Get("spec.set").Key(name)
+		addValue(f, name, f.peekText(), "valuesContent")
+	}
+	external := []Field{release.Get("spec.valuesFrom"), release.Get("spec.valuesSecrets")}
+	for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) { // Argo CD
+		if !source.contains(values) {
 			continue
 		}
+		external = append(external, source.Get("helm.valueFiles"))
 		for _, f := range append(source.Get("helm.parameters").Items(), source.Get("helm.fileParameters").Items()...) {
-			all = append(all, helmOverride{f, f.Key("name").peekText(), f.Key("value").peekText(), "helm.valuesObject"})
+			addValue(f, f.Key("name").peekText(), f.Key("value").peekText(), "helm.valuesObject")
+		}
+	}
+	for _, f := range external {
+		if len(f.Items()) > 0 {
+			all = append(all, UnreadPart{Field: f, MayRestrict: true, Message: "these values of the chart are not read, and may restrict access; " +
+				"add their files or ConfigMaps to the input, or give the output of 'helm template' in place of the release"})
+		}
+	}
+	for _, renderer := range release.Get("spec.postRenderers").Items() { // Flux
+		for _, key := range renderer.Key("kustomize").Keys() {
+			if f := renderer.Key("kustomize").Key(key); key != "images" && slices.ContainsFunc(f.Items(), patchMayRestrict) {
+				all = append(all, UnreadPart{Field: f, MayRestrict: true,
+					Message: "these patches are not applied, and may restrict access; write them as values, or read the cluster"})
+			}
 		}
 	}
 	return all
 }
 
-func chartValueMayHideService(name, value string) bool {
-	isClusterOnly := strings.HasSuffix(name, ".type") && value == "ClusterIP"
-	isDisabled := containsAny(name, []string{"service.enabled", "service.create"}) && value == "false"
-	return isClusterOnly || isDisabled || strings.HasSuffix(name, ".loadBalancerClass")
+var (
+	// harmlessValue matches PATH=VALUE, for a chart's values and for the fields of a patch.
+	harmlessValue = lazyregexp.New(`^([^=]*\.)?(` + strings.Join(strings.Fields(`
+		images? imagePull\w+ replicas replicaCount autoscaling resources (update)?[sS]trategy podDisruptionBudget revisionHistoryLimit
+		nodeSelector tolerations affinity topologySpreadConstraints priorityClassName terminationGracePeriodSeconds lifecycle dnsPolicy
+		\w*Probe \w*[sS]ecurityContext serviceAccount rbac\.(create|enabled) crds installCRDs admissionWebhooks persistence (pod|common)?[lL]abels
+		logs? logLevel accessLog metrics prometheus serviceMonitor tracing (full)?nameOverride cert(ificates)?Resolvers
+		(deployment|controller)\.kind hostNetwork nodePorts? loadBalancerIP externalTrafficPolicy ipFamil\w+
+		(metadata|containers|[sS]ervice|envoyService)\.name(space)?`), "|") + `)[.\[=]|^[^=]*type=(LoadBalancer|NodePort)$`)
+	annotationValue = lazyregexp.New(`(?i)^[^=]*?annotations\w*\.([^=]+)=(.*)`)
+	harmlessKind    = lazyregexp.New(`^(CustomResourceDefinition|Job|(Service|Pod)Monitor|PrometheusRule|ServiceAccount|` +
+		`(Cluster)?Role(Binding)?|PodDisruptionBudget|HorizontalPodAutoscaler|\w+WebhookConfiguration)$`)
+)
+
+func isHarmlessValue(line string) bool {
+	if match := annotationValue.FindStringSubmatch(line); match != nil {
+		name := strings.ReplaceAll(match[1], `\`, "") // Helm needs the dots of a name escaped.
+		return !choosesNetwork(name, match[2]) && !mayRestrictClients(name, match[2])
+	}
+	return harmlessValue.MatchString(line)
 }
 
-// If an unread Helm override may restrict access, all routes fail closed.
-func (c *Conversion) reportUnreadHelmOverrides() {
+// patchMayRestrict takes a strategic merge patch or a JSON patch, either bare or beside its target.
+func patchMayRestrict(entry Field) bool {
+	patch := Field{value: entry.value}
+	if inner := entry.Key("patch"); inner.Exists() {
+		patch.value = inner.value
+	}
+	if text, isText := patch.value.(string); isText && yaml.Unmarshal([]byte(text), &patch.value) != nil {
+		return true
+	}
+	lines := flattenValues("", patch.Without([]string{"apiVersion", "kind"}))
+	if operations := patch.Items(); len(operations) > 0 {
+		lines = nil
+		for _, op := range operations {
+			path := strings.NewReplacer("/", ".", "~1", "/").Replace(op.Key("path").peekText())
+			changes := flattenValues(path, op.Key("value"))
+			if len(changes) == 0 {
+				changes = []string{path + "="}
+			}
+			lines = append(lines, changes...)
+		}
+	}
+	return !harmlessKind.MatchString(cmp.Or(entry.Get("target.kind").peekText(), patch.Key("kind").peekText())) &&
+		slices.ContainsFunc(lines, func(line string) bool { return !isHarmlessValue(line) })
+}
+
+func (c *Conversion) reportUnreadParts() {
 	if c.RunsInCluster() { // A live cluster has the rendered objects.
 		return
 	}
 	for _, values := range c.Values() {
-		// Flux: search the text of the post-render patches for words that suggest an access restriction.
-		patches := values.object.Get("spec.postRenderers")
-		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")
-		if text := report.CompactJSON(patches.value); containsAny(text, accessWords) || mentionsBalancerRestriction(text) {
-			c.CloseAll(patches, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
-		}
-		for _, o := range overridesOf(values) {
-			c.reportUnreadChartValue(o)
+		for _, part := range unreadPartsOf(values) {
+			if part.MayRestrict {
+				c.CloseAll(part.Field, "%s", part.Message)
+			} else {
+				part.Differs("%s", part.Message)
+			}
 		}
 	}
 }
 
-const (
-	unreadOverride    = "this value is not read; write it into %s, and convert again"
-	unreadRestriction = "this value is not read, and may restrict access; write it into %s, and convert again"
-)
-
-func (c *Conversion) mayRestrictAccess(o helmOverride) bool {
-	return hasAnyPrefix(o.name, c.product.AccessControlValues) || isSourceRanges(o.name) || chartValueMayHideService(o.name, o.value) ||
-		mentionsBalancerRestriction(o.name)
-}
-
-func (c *Conversion) reportUnreadChartValue(o helmOverride) {
-	switch {
-	case c.mayRestrictAccess(o):
-		c.CloseAll(o.field, unreadRestriction, o.supportedField)
-	case !strings.HasPrefix(o.name, "global."): // k3s itself sets its image registry there, which is not worth a finding.
-		o.field.Differs(unreadOverride, o.supportedField)
-	}
-}
-
-// ReportOverridesBelow is for a product without Charts, whose values below prefix concern all routes. mayRestrict adds the product's own
-// reasons to fail closed, and gets a name without the prefix.
-func (c *Conversion) ReportOverridesBelow(values Field, prefix string, mayRestrict func(name, value string) bool) {
-	if c.ReadsCluster() { // A live cluster has the rendered objects.
-		return
-	}
-	for _, o := range overridesOf(values) {
-		switch name, isBelow := strings.CutPrefix(o.name, prefix); {
-		case !isBelow:
-		case mayRestrict(name, o.value) || c.mayRestrictAccess(o):
-			c.CloseAll(o.field, unreadRestriction, o.supportedField)
-		default:
-			c.DifferAll(o.field, unreadOverride, o.supportedField)
+// ValuesOfCharts is for a product without Charts, of whose values only those at the dotted path concern the routes. It returns the inline
+// values of each release, and reports what it cannot read. A live cluster has the rendered objects instead.
+func (c *Conversion) ValuesOfCharts(path string, charts ...string) (all []Field) {
+	for _, source := range c.chartSources() {
+		if c.ReadsCluster() || !slices.Contains(charts, chartName(source.chart)) {
+			continue
+		}
+		c.hasRelease = true
+		all = append(all, source.values.YAML())
+		for _, part := range unreadPartsOf(source.values) {
+			switch overlaps := isWithin(part.name, path) || isWithin(path, part.name); {
+			case overlaps && part.MayRestrict:
+				c.CloseAll(part.Field, "%s", part.Message)
+			case overlaps:
+				c.DifferAll(part.Field, "%s", part.Message)
+			}
 		}
 	}
+	return all
 }

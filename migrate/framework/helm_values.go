@@ -12,23 +12,16 @@ import (
 
 // chartSource is a chart that a release installs. An Application of Argo CD may have several.
 type chartSource struct {
-	chart string // a name, a path or a URL; "" for a folder in Git that an Application deploys
-	// external is the field that references further values in files or ConfigMaps.
-	external Field
-	// inline lists the fields that may hold the values themselves.
-	inline []Field
-}
-
-func (s chartSource) values() Field {
-	return s.inline[max(0, slices.IndexFunc(s.inline, Field.Exists))]
+	chart  string // a name, a path or a URL; "" for a folder in Git that an Application deploys
+	values Field  // those that are written in the release
 }
 
 func (c *Conversion) chartSources() (all []chartSource) {
-	add := func(chart string, external Field, inline ...Field) {
-		all = append(all, chartSource{chart, external, inline})
+	add := func(chart string, places ...Field) {
+		all = append(all, chartSource{chart, places[max(0, slices.IndexFunc(places, Field.Exists))]})
 	}
 	for _, o := range c.Objects("HelmRelease") { // Flux
-		add(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
+		add(c.chartOf(o), o.Get("spec.values"))
 	}
 	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) { // k3s
 		chart := o.Get("spec.chart").peekText()
@@ -36,12 +29,12 @@ func (c *Conversion) chartSources() (all []chartSource) {
 		if chart == "" || strings.Contains(chart, "/static/charts/") {
 			chart = o.Name
 		}
-		add(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
+		add(chart, o.Get("spec.valuesContent"), o.Get("spec.values"))
 	}
 	for _, o := range c.Objects("Application") { // Argo CD
 		for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
 			chart := source.Key("chart").peekText()
-			add(chart, source.Get("helm.valueFiles"), source.Get("helm.valuesObject"), source.Get("helm.values"))
+			add(chart, source.Get("helm.valuesObject"), source.Get("helm.values"))
 		}
 	}
 	return all
@@ -72,19 +65,8 @@ func (c *Conversion) Values() []Field {
 	return c.helmValues
 }
 
-// ValuesOfChart returns the inline values of each release of a chart. It is for a product without Charts.
-func (c *Conversion) ValuesOfChart(name string) (all []Field) {
-	for _, source := range c.chartSources() {
-		if chartName(source.chart) == name {
-			all = append(all, source.values().YAML())
-		}
-	}
-	return all
-}
-
 func (c *Conversion) addReleaseValues(source chartSource) {
-	chart, externalValues := chartName(source.chart), source.external
-	release := externalValues.object // A Field knows its object even if the field itself is missing.
+	chart, release := chartName(source.chart), source.values.object // A Field knows its object even if the field itself is missing.
 	// A release can install the product through one of the product's own charts, or through a parent chart that includes one. For example,
 	// Kong's parent chart "ingress" includes the chart "kong", and keeps the values for it under the key "gateway".
 	subchartKey, hasParentChartName := c.product.ValuesKeyByParentChart[chart]
@@ -93,18 +75,7 @@ func (c *Conversion) addReleaseValues(source chartSource) {
 	if !isParentChart && !slices.Contains(c.product.Charts, chart) {
 		return
 	}
-	// The migration cannot read external values. They may restrict access, so all routes are closed, except in two harmless cases:
-	//   - The input is a live cluster (RunsInCluster). It has the objects that the chart has generated from those values.
-	//   - The product is configured only through custom resources, and its chart merely installs it. The sign of such a product is that it
-	//     defines no annotations.
-	hasExternalValues := len(externalValues.Items()) > 0
-	chartOnlyInstalls := len(c.product.Annotations) == 0
-	if hasExternalValues && !c.RunsInCluster() && !chartOnlyInstalls {
-		c.CloseAll(externalValues,
-			"these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
-				"or give the output of 'helm template' in place of the release")
-	}
-	productValues := source.values().YAML()
+	productValues := source.values.YAML()
 	if isParentChart {
 		productValues = productValues.Key(subchartKey)
 	}

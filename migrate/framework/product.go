@@ -39,10 +39,8 @@ type Product struct {
 	TypicalValues *lazyregexp.Regexp
 	// ChartDefaults, if set, returns the values in which a distribution's chart differs from the official one.
 	ChartDefaults func(chart string, values Field) Map
-	// AccessControlValues are the prefixes of the chart values that can restrict access.
-	AccessControlValues []string
-	// ReadsSourceRanges is set if Convert handles loadBalancerSourceRanges itself.
-	ReadsSourceRanges bool
+	// AdminPorts are the target ports that carry no routes. A Service without any other port says nothing about the routes' clients.
+	AdminPorts []string
 	// Annotations are the prefixes of its annotations. Harmless lists the annotations that never restrict access, such as timeouts. An entry
 	// of Harmless may end in "*", which matches any suffix.
 	Annotations, Harmless []string

@@ -12,28 +12,19 @@ type Release struct {
 	Name, Namespace, Version string
 	// Values holds the chart values that are written in the release object.
 	Values Field
-	// Unread lists other fields that affect the release but are not reflected in Values, such as an unresolved valuesFrom.
-	Unread []Field
+	Unread []UnreadPart
 }
 
 // Kinds returns the Kubernetes kinds that the migration reads from its input, not counting Secrets.
 func (in *Input) Kinds() []Kind { return slices.Clone(in.kinds) }
 
 func (in *Input) Releases(p Product) (all []Release) {
-	// Conversion.Values must not add findings to the report here. It adds none for a product without Ingress annotations, so clear them in
-	// this copy of p.
-	p.Annotations = nil
 	c := &Conversion{run: &run{in: in}, product: p}
 	for _, values := range c.Values() {
 		o := values.object
-		r := Release{Name: o.Name, Namespace: targetNamespace(o), Values: values}
-		var unread []Field
+		r := Release{Name: releaseName(o), Namespace: targetNamespace(o), Values: values, Unread: unreadPartsOf(values)}
 		switch o.Kind {
-		case "HelmRelease": // Flux, whose default release name starts with the target namespace
-			if target := o.Get("spec.targetNamespace").peekText(); target != "" {
-				r.Name = target + "-" + o.Name
-			}
-			r.Name = cmp.Or(o.Get("spec.releaseName").peekText(), r.Name)
+		case "HelmRelease": // Flux
 			r.Version = o.Get("spec.chart.spec.version").peekText()
 			// The chart may come from an OCIRepository instead. Its tag is then the version.
 			ref := o.Get("spec.chartRef")
@@ -41,21 +32,16 @@ func (in *Input) Releases(p Product) (all []Release) {
 			if source := c.Find("OCIRepository", namespace, ref.Key("name").peekText()); source != nil {
 				r.Version = source.Get("spec.ref.tag").peekText()
 			}
-			unread = []Field{o.Get("spec.valuesFrom"), o.Get("spec.postRenderers")}
 		case "Application": // Argo CD
 			for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
 				if strings.HasPrefix(values.path, source.path+".") {
 					r.Name = cmp.Or(source.Get("helm.releaseName").peekText(), o.Name)
 					r.Version = source.Key("targetRevision").peekText()
-					unread = []Field{source.Get("helm.valueFiles"), source.Get("helm.parameters")}
 				}
 			}
 		default: // a HelmChart or HelmChartConfig of k3s
 			r.Version = o.Get("spec.version").peekText()
-			unread = []Field{o.Get("spec.valuesSecrets"), o.Get("spec.set")}
 		}
-		isEmpty := func(f Field) bool { return len(f.Items())+len(f.Keys()) == 0 }
-		r.Unread = slices.DeleteFunc(unread, isEmpty)
 		all = append(all, r)
 	}
 	return all

@@ -112,8 +112,6 @@ type Policy struct {
 	exemptsHosts bool
 }
 
-func (p *Policy) From() Field { return p.from[0] }
-
 // Policy creates an EdgePolicy for the input field from, in the namespace of that field's object. A second call with the same name and spec
 // returns the same Policy.
 func (c *Conversion) Policy(from Field, name string, spec Map) *Policy {

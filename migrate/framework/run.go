@@ -115,7 +115,7 @@ func (r *run) findProductsInUse(products []Product) []*Conversion {
 	var found []*Conversion
 	for _, p := range products {
 		servesIngresses := len(p.Annotations) > 0 // Only a product that serves Ingresses declares their annotations.
-		c := &Conversion{run: r, product: p, replacementServices: map[string][]*Object{}}
+		c := &Conversion{run: r, product: p, replacementServices: map[string][]*Object{}, balancers: map[string][]Field{}}
 		// An Ingress without a class could belong to any product. So it proves that this product is in use only if the user has asked for
 		// no other product. With several products, convertProduct chooses the owner of such Ingresses later.
 		isOnlyProduct := len(products) == 1
@@ -140,7 +140,7 @@ func (c *Conversion) convertProduct() {
 	c.claimIngresses()
 
 	c.copyGatewayAPI()
-	c.reportUnreadHelmOverrides()
+	c.reportUnreadParts()
 	// Remember the copies as they are before the converter runs. An in-place migration compares with this, to see what the converter has
 	// changed.
 	textsBeforeConversion := c.serializeGatewaysAndRoutes()
@@ -148,10 +148,7 @@ func (c *Conversion) convertProduct() {
 
 	c.attachRoutes()
 	c.completeInstallations()
-	c.closeForBalancerRestrictions()
-	if !c.product.ReadsSourceRanges {
-		c.convertSourceRanges()
-	}
+	c.reviewBalancers()
 	c.applySettings()
 	c.assignVerdicts()
 	c.attachChecksToGateways()

@@ -39,10 +39,9 @@ func flattenValues(path string, f Field) (lines []string) {
 
 // UnclaimedValues returns the values of the releases that seem to install a product, although their charts have other names.
 func (in *Input) UnclaimedValues(p Product) (all []Field) {
-	p.Annotations = nil // keeps Values from adding findings
 	c := &Conversion{run: &run{in: in}, product: p}
 	for _, source := range c.chartSources() {
-		values := source.values()
+		values := source.values
 		if text, isText := values.value.(string); isText {
 			values.value = parseValues(text)
 		}

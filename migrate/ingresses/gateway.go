@@ -19,7 +19,6 @@ func (t *translation) convert(claims []*claim.Claim) {
 	// Present this converter to the framework as if it were a gateway product.
 	products := []framework.Product{{
 		Name: "Ingress", Command: "ingress", Annotations: []string{annotations.DefaultPrefix},
-		ReadsSourceRanges: true, // keeps the framework from turning loadBalancerSourceRanges into an IP allow-list
 		Convert: func(c *framework.Conversion) {
 			t.conversion = c
 			hosts := t.collectHosts(claims)

@@ -350,8 +350,6 @@ func (m *migration) setClass() {
 	class.WatchIngressWithoutClass = m.controller.flagEnabled("watch-ingress-without-class")
 	class.PublishAddresses = settings.SplitList(m.controller.flag("publish-status-address"))
 	class.ConfigMap = m.controller.flag("configmap")
-	class.TCPServices = m.controller.flag("tcp-services-configmap")
-	class.UDPServices = m.controller.flag("udp-services-configmap")
 	class.DefaultCertificate = m.controller.flag("default-ssl-certificate")
 }
 
@@ -368,7 +366,7 @@ func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
 	})
 	m.addFinding(Different, m.exposure.subject(),
 		reason+"class "+m.class.Name+" returns 503 until you create this policy, which rejects all other HTTP clients with 403; "+
-			"restrict TCP and UDP ports in the firewall of the edge hosts, and note that a policy turns TLS passthrough off",
+			"note that a policy turns TLS passthrough off",
 		"headgate crd | kubectl apply -f -", "echo '"+manifest+"' | kubectl apply -f -")
 
 	// Add the policy to the known objects, so that the Ingresses are evaluated as if the user had already created it.

@@ -13,11 +13,10 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"headgate/config"
+	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
-	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/services"
-	"headgate/migrate/framework"
 	"headgate/migrate/netpol"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
@@ -52,20 +51,9 @@ func (e exposure) isLoadBalancer() bool {
 // isCloudLoadBalancer reports whether the address belongs to a cloud provider's load balancer, so that headgate cannot take it over as
 // a virtual IP (VIP). The signs are a status without an IP address, or a provider's annotation.
 func (e exposure) isCloudLoadBalancer() bool {
-	if !e.isLoadBalancer() {
-		return false
-	}
-	for _, entry := range e.service.Status.LoadBalancer.Ingress {
-		if entry.IP == "" {
-			return true
-		}
-	}
-	for name := range e.service.Annotations {
-		if isCloudProviderAnnotation(name) {
-			return true
-		}
-	}
-	return false
+	lacksIP := func(entry corev1.LoadBalancerIngress) bool { return entry.IP == "" }
+	return e.isLoadBalancer() && (slices.ContainsFunc(e.service.Status.LoadBalancer.Ingress, lacksIP) ||
+		slices.ContainsFunc(slices.Collect(maps.Keys(e.service.Annotations)), isCloudProviderAnnotation))
 }
 
 func isCloudProviderAnnotation(name string) bool {
@@ -226,78 +214,10 @@ func (m *migration) hidesClientIPs() bool {
 	return !m.controller.podTemplate.Spec.HostNetwork && !m.trustsProxy()
 }
 
-// setSourceRanges carries over the Service's loadBalancerSourceRanges by blocking all networks outside them. An allow-list under the key
-// ingressDefaults of headgate.yaml would not be enough, because an Ingress could override it with an annotation.
-func (m *migration) setSourceRanges() {
-	if !m.exposure.isLoadBalancer() {
-		return
-	}
-	annotations := m.exposure.service.Annotations
-	if name := snapshot.ClientCertificateAnnotation(annotations); name != "" {
-		m.addFinding(Different, m.exposure.subject(), "it admits only clients with a certificate ("+name+"), which headgate does not check; "+
-			"set auth-tls-secret on its Ingresses before you start headgate")
-	}
-	sourceRanges := m.exposure.service.Spec.LoadBalancerSourceRanges
-	if len(sourceRanges) == 0 {
-		sourceRanges = settings.SplitList(cmp.Or(annotations[snapshot.SourceRangesAnnotation], annotations[framework.AzureRangesAnnotation]))
-	}
-	if len(sourceRanges) == 0 {
-		return
-	}
-	isDenyList, isKnown := snapshot.DeniesSourceRanges(annotations)
-	if !isKnown {
-		m.addFinding(Different, m.exposure.subject(), "its "+snapshot.SourceRangesPolicy+" is neither allow nor deny, so its source ranges "+
-			"are read as an allow list, as in Cilium; if they are a deny list, write deny, and migrate again")
-	}
-	if foreign.IsOpenAllowlist(sourceRanges) && !isDenyList {
-		return
-	}
-	allowed := parseNetworks(sourceRanges)
-	allIPv4 := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
-	allIPv6 := netip.PrefixFrom(netip.IPv6Unspecified(), 0)
-	messagePrefix := "it admits only " + strings.Join(sourceRanges, ", ") + " (loadBalancerSourceRanges); "
-	origin := "all networks outside of loadBalancerSourceRanges of "
-	if isDenyList {
-		allowed = slices.Concat(subtractNetworks(allIPv4, allowed), subtractNetworks(allIPv6, allowed))
-		messagePrefix = "it admits only clients outside " + strings.Join(sourceRanges, ", ") + " (" + snapshot.SourceRangesPolicy + "); "
-		origin = "the denied loadBalancerSourceRanges of "
-	}
-	// If the controller trusts a proxy in front, such as a CDN, the ranges are the addresses of that proxy. headgate would compare the ranges
-	// with the client IPs that the proxy reports, and would block everybody.
-	if m.trustsProxy() {
-		m.addFinding(Different, m.exposure.subject(), messagePrefix+"these are trusted proxies, and headgate checks the client IPs that they "+
-			"forward, so headgate.yaml cannot express this limit; "+
-			"restrict the edge hosts to these networks in their firewall before you start headgate")
-		return
-	}
-	if m.class != nil {
-		m.restrictClass(allowed, messagePrefix)
-		return
-	}
-	// block.cidrs in headgate.yaml overrides block-cidrs of the ConfigMap, so it must include those networks too.
-	blockedToday := parseNetworks(settings.SplitList(m.configMapValue("block-cidrs")))
-	blocked := slices.Concat(subtractNetworks(allIPv4, allowed), subtractNetworks(allIPv6, allowed), blockedToday)
-	var blockedCIDRs []string
-	for _, network := range blocked {
-		if !slices.Contains(blockedCIDRs, network.String()) {
-			blockedCIDRs = append(blockedCIDRs, network.String())
-		}
-	}
-	wasSet := m.setKey("block.cidrs", origin+m.exposure.subject()+", and block-cidrs of the ConfigMap", blockedCIDRs...)
-	if wasSet {
-		m.addFinding(Different, m.exposure.subject(),
-			messagePrefix+"block.cidrs rejects all other HTTP clients with 403, and overrides later changes of block-cidrs; "+
-				"restrict TCP and UDP ports and TLS passthrough in the firewall of the edge hosts")
-	}
-}
-
-func parseNetworks(texts []string) []netip.Prefix {
-	var all []netip.Prefix
+func parseNetworks(texts []string) (all []netip.Prefix) {
 	for _, text := range texts {
-		if network, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
-			all = append(all, network.Masked())
-		} else if address, err := netip.ParseAddr(text); err == nil {
-			all = append(all, netip.PrefixFrom(address, address.BitLen()))
+		if network, err := annotations.ParseNetwork(text); err == nil {
+			all = append(all, network)
 		}
 	}
 	return all
@@ -342,7 +262,7 @@ func (m *migration) reviewExposure() {
 	}
 	for _, s := range e.otherServices {
 		m.addFinding(Different, "Service "+keyOf(s).String(),
-			"this Service also leads to the controller, but its addresses, ports and source ranges are not carried over; give its clients a VIP too")
+			"this Service also leads to the controller, but its addresses and ports are not carried over; give its clients a VIP too")
 	}
 	if m.hidesClientIPs() {
 		level := Alike

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/snapshot"
 	"headgate/internal/lazyregexp"
 	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
@@ -133,10 +134,13 @@ func (in *Input) addReleases(releases []framework.Release) {
 		if source.UnreliableReason != "" && len(release.Unread) == 0 {
 			in.findings = append(in.findings, Finding{Level: Different, Subject: source.String(), Message: source.UnreliableReason})
 		}
-		for _, f := range release.Unread {
-			in.findings = append(in.findings, Finding{Level: NotServed, Subject: source.String() + ", " + f.Path(),
-				Message: "this part of the release is not read, and may restrict access; add the files or ConfigMaps that it references, " +
-					"or pass the output of 'helm get manifest'"})
+		key := snapshot.Key{Namespace: helmChart.namespace, Name: helmChart.controllerName}
+		for _, part := range release.Unread {
+			if o := obstacleAt(part.Field, part.Message); part.MayRestrict {
+				in.unreadParts[key] = append(in.unreadParts[key], o)
+			} else {
+				in.findings = append(in.findings, Finding{Level: Different, Subject: o.subject, Message: o.message})
+			}
 		}
 		for _, manifest := range helmChart.manifests() {
 			objects, _ := manifests.Split(source.Origin, []byte(report.CompactJSON(manifest))) // generated JSON cannot have syntax errors

@@ -82,6 +82,7 @@ type migration struct {
 	effective   config.Config
 	accountName string
 	report      Report
+	blocksAll   bool // block.cidrs rejects all clients
 }
 
 // Migrate converts the selected controllers and returns the report. If there are several controllers, each becomes an ingress class.

@@ -87,6 +87,7 @@ type Input struct {
 
 	controllers     []*controller // the Deployments and DaemonSets that run ingress-nginx
 	services        map[snapshot.Key]*corev1.Service
+	unreadParts     map[snapshot.Key][]obstacle // of the Helm release of each controller
 	settings        []gitops.Setting
 	networkPolicies *netpol.Policies
 	webhooks        []*admissionregistrationv1.ValidatingWebhookConfiguration
@@ -96,8 +97,8 @@ type Input struct {
 func NewInput() *Input {
 	return &Input{
 		seen: map[Ref]bool{}, objects: map[string]map[snapshot.Key]snapshot.Object{}, parseErrors: map[Ref][]snapshot.Fault{},
-		unreadableKinds: map[string]bool{},
-		services:        map[snapshot.Key]*corev1.Service{}, networkPolicies: netpol.New(), firstManifests: map[Ref]manifests.Raw{},
+		unreadableKinds: map[string]bool{}, unreadParts: map[snapshot.Key][]obstacle{},
+		services: map[snapshot.Key]*corev1.Service{}, networkPolicies: netpol.New(), firstManifests: map[Ref]manifests.Raw{},
 	}
 }
 

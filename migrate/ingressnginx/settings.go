@@ -35,8 +35,6 @@ func (m *migration) deriveKeys() {
 	for _, mapping := range []struct{ flag, key string }{
 		{"annotations-prefix", "annotationsPrefix"},
 		{"configmap", "compat.ingressNginx.configMap"},
-		{"tcp-services-configmap", "compat.ingressNginx.tcpServices"},
-		{"udp-services-configmap", "compat.ingressNginx.udpServices"},
 		{"default-ssl-certificate", "defaultCertificate"},
 		{"default-backend-service", "errorBackend"},
 	} {
@@ -49,14 +47,27 @@ func (m *migration) deriveKeys() {
 			m.setKey(mapping.key, "--"+mapping.flag, value)
 		}
 	}
+	if keepsPorts := m.restrictClients(); keepsPorts {
+		m.setPortMaps()
+	}
 	m.setKey("compat.ingressNginx.sameEndpoints",
 		"session cookies and upstream-hash-by choose the same pods as in ingress-nginx, so both gateways can run side by side", "true")
 	m.overrideConfigMap()
 	m.setSharedConfigMaps()
 	m.setListeners()
-	m.setSourceRanges()
-	m.blockClientsIfPrivate()
 	m.setStatus()
+}
+
+func (m *migration) setPortMaps() {
+	if m.class != nil {
+		m.class.TCPServices, m.class.UDPServices = m.controller.flag("tcp-services-configmap"), m.controller.flag("udp-services-configmap")
+		return
+	}
+	for _, protocol := range []string{"tcp", "udp"} {
+		if flag := protocol + "-services-configmap"; m.controller.flag(flag) != "" {
+			m.setKey("compat.ingressNginx."+protocol+"Services", "--"+flag, m.controller.flag(flag))
+		}
+	}
 }
 
 // origin tells the user where the value comes from. If the value is invalid for headgate, setKey returns false and adds a finding, which

@@ -31,6 +31,9 @@ func (m *migration) evaluateIngresses() {
 	for _, ing := range relevantIngresses {
 		findings := m.findingsOfIngress(ing, problems)
 		findings = append(findings, comparer.differences(ing)...)
+		if m.blocksAll {
+			findings = append(findings, Finding{Level: NotServed, Message: blockKey + " rejects all clients; the installation's findings say why"})
+		}
 		m.addVerdict(Ingress{Namespace: ing.Namespace, Name: ing.Name, Origin: ing.Origin, Hosts: ingressHosts(ing)}, findings)
 	}
 	m.reportParseErrors()

@@ -8,8 +8,7 @@ import (
 	"headgate/migrate/framework"
 )
 
-// addGatewayWideChecks records the access checks that Kong applies to all routes: the load balancer's source ranges and the global plugins.
-// Routes that are added after the migration need these checks too.
+// addGatewayWideChecks records the global plugins, because routes that are added after the migration need them too.
 func (c *converter) addGatewayWideChecks(rules []*rule) {
 	if len(c.OwnInstallations()) == 0 { // The input has neither a controller nor a route, so assume one installation to hold the checks.
 		firstKnownClass := cmp.Or(c.classes...)
@@ -17,9 +16,6 @@ func (c *converter) addGatewayWideChecks(rules []*rule) {
 		c.AddInstallation(&framework.Installation{Name: class, Scope: framework.Scope{Classes: []string{class}}})
 	}
 	for _, installation := range c.OwnInstallations() {
-		for _, policy := range c.sourceRangePolicies {
-			installation.AddCheck(&framework.Check{From: policy.From(), Policy: policy})
-		}
 		c.addGlobalPluginChecks(installation, rules)
 	}
 }

@@ -108,9 +108,7 @@ func (c *converter) readProxies() {
 		}
 		if isKongProxy(settings) {
 			c.readProxySettings(pod, settings)
-			for _, s := range c.ReadExposure(o) {
-				c.readSourceRanges(s.Field)
-			}
+			c.ReadExposure(o)
 		}
 	}
 	if c.RunsInCluster() { // the running workloads are known, so the Helm values are not needed
@@ -123,11 +121,12 @@ func (c *converter) readProxies() {
 		}
 		c.readProxySettings(values.Key("env"), settings)
 		if values.Get("deployment.kong.enabled").Peek() != false { // The proxy is enabled unless the release has only the controller.
-			for _, s := range c.ChartExposure(values, values.Key("proxy")) {
-				c.readSourceRanges(s.Field)
-			}
+			c.ChartExposure(values, values.Key("proxy"))
+			c.AddBalancer("", values.Key("proxy"))
 		}
-		c.readSourceRanges(values.Key("proxy"))
+		if values.Get("udpProxy.enabled").Peek() == true {
+			c.AddBalancer("udp", values.Key("udpProxy"))
+		}
 		if field := values.Key("extraObjects"); strings.Contains(report.CompactJSON(field.Peek()), kindClusterPlugin) {
 			c.CloseAll(field,
 				"the chart creates a %s, which may restrict access to all routes; add that object to the input, or read the cluster", kindClusterPlugin)
@@ -179,22 +178,4 @@ func (c *converter) convertTrustedIPs(settings map[string]framework.Field) {
 	c.RequestSetting(trusted, "trustedProxies", networks...)
 	c.RequestSetting(trusted, "useForwardedHeaders", "true")
 	c.RequestSetting(trusted, "headers.forwardedFor", header)
-	c.trustsProxy = true
-}
-
-func (c *converter) readSourceRanges(service framework.Field) {
-	for _, ranges := range framework.SourceRangesIn(service) {
-		// The ranges cannot be converted in two cases:
-		//   - headgate trusts a proxy in front of it. The ranges check the connection's source, but the policy would then check the
-		//     forwarded client IP instead.
-		//   - An earlier list of ranges has been converted already. All routes share one such policy, so there is no room for a second.
-		if c.trustsProxy || len(c.sourceRangePolicies) > 0 {
-			c.CloseAll(ranges,
-				"this allowlist cannot be converted together with trusted_ips or a second list; enforce it in a firewall, and remove it from the input")
-			return
-		}
-		c.sourceRangePolicies = []*framework.Policy{
-			c.Policy(ranges, "kong-clients", framework.Map{"clients": framework.Map{"allow": framework.NetworksOf(ranges)}}),
-		}
-	}
 }

@@ -50,8 +50,7 @@ func Product() framework.Product {
 		Charts:                 []string{"kong"},
 		ValuesKeyByParentChart: map[string]string{"ingress": "gateway"},
 		TypicalValues:          typicalValues,
-		AccessControlValues:    []string{"env", "proxy.type", "extraObjects", "gateway.env", "gateway.extraObjects"},
-		ReadsSourceRanges:      true,
+		AdminPorts:             strings.Fields("8001 8002 8003 8004 8005 8006 8100 8444 8445 8446 8447 admin admin-tls manager manager-tls"),
 		Annotations:            []string{annotationPrefix, "plugins.konghq.com", kongAPIGroup},
 		Harmless: []string{
 			annotationPrefix + "connect-timeout", annotationPrefix + "upstream-policy", annotationPrefix + "path-handling",
@@ -69,12 +68,8 @@ type converter struct {
 	// firstRouteByCounter maps each of Kong's rate limit counters to the first route that uses it.
 	firstRouteByCounter map[rateLimitCounter]*framework.Object
 	classes             []string
-	// sourceRangePolicies holds the policy for loadBalancerSourceRanges, if there is one.
-	sourceRangePolicies []*framework.Policy
-	// trustsProxy is set if Kong gets client IPs from a proxy in front of it, and that setting was converted.
-	trustsProxy bool
-	// lacksClientIP is set if Kong trusts such a proxy, but the setting could not be converted. headgate then sees the proxy's IP instead of
-	// the client's.
+	// lacksClientIP is set if Kong trusts a proxy in front of it, but the setting could not be converted. headgate then sees the proxy's IP
+	// instead of the client's.
 	lacksClientIP bool
 }
 
@@ -174,7 +169,6 @@ func (c *converter) prepareRoute(r *framework.Route) {
 	if r.IsHTTP() {
 		addAliases(r)
 	}
-	r.Policies = append(r.Policies, c.sourceRangePolicies...)
 	noteIgnored(r.Source, serviceAnnotations)
 	if field := r.Source.Annotation(annotationPrefix + "response-buffering"); field.Exists() {
 		field.Note("this annotation is left out; headgate forwards responses as they arrive")

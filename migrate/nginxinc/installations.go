@@ -35,6 +35,7 @@ func (c *converter) findInstallations() {
 			}
 			c.addInstallation(values, class, setting("controller.watchNamespace"), setting("controller.watchNamespaceLabel"))
 		}
+		c.AddBalancer("", values.Get("controller.service"))
 		c.ChartExposure(values, values.Get("controller.service"))
 	}
 	for _, workload := range c.Workloads() {

@@ -41,9 +41,8 @@ func Product() framework.Product {
 		Controllers:    []string{orgPrefix + "ingress-controller"},
 		Images:         []string{"nginx/nginx-ingress", "nginxinc/kubernetes-ingress", "/nginx-plus-ingress"},
 		ClassNameHints: []string{defaultClass}, Charts: []string{"nginx-ingress"},
-		TypicalValues:       typicalValues,
-		AccessControlValues: []string{"controller.config", "controller.customConfigMap"},
-		Annotations:         []string{orgPrefix, plusPrefix, "appprotect.f5.com/", "appprotectdos.f5.com/"},
+		TypicalValues: typicalValues,
+		Annotations:   []string{orgPrefix, plusPrefix, "appprotect.f5.com/", "appprotectdos.f5.com/"},
 		Harmless: []string{
 			orgPrefix + "proxy-*", orgPrefix + "limit-req-*", orgPrefix + "hsts*", orgPrefix + "add-header*", orgPrefix + "custom-http-errors",
 			orgPrefix + "use-cluster-ip", orgPrefix + "ssl-ciphers",

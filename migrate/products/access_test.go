@@ -1,7 +1,6 @@
 package products
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -19,7 +18,8 @@ const httpProxy = `{apiVersion: projectcontour.io/v1, kind: HTTPProxy, metadata:
   spec: {virtualhost: {fqdn: a.test}, routes: [{services: [{name: web, port: 80}]}]}}`
 
 const kongIngress = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: app},
-  spec: {ingressClassName: kong, defaultBackend: {service: {name: web, port: {number: 80}}}}}`
+  spec: {ingressClassName: kong, tls: [{hosts: [a.test], secretName: a}],
+    rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`
 
 // behindEnvoyGateway returns an HTTPRoute whose Gateway has these infrastructure annotations, and these settings for its Service.
 func behindEnvoyGateway(annotations, envoyService string) string {
@@ -74,39 +74,6 @@ func firstVerdict(t *testing.T, manifests string) report.Level {
 	return result.Routes[0].Verdict
 }
 
-func TestEveryPlaceOfAServiceAnnotationOfEnvoyGatewayIsRead(t *testing.T) {
-	const ranges, other = "loadBalancerSourceRanges: [192.0.2.0/24], ", "annotations: {a: b}, patch: {value: {metadata: {labels: {a: b}}}}"
-	for annotation, want := range map[string]report.Level{
-		"service.cilium.io/src-ranges-policy: deny":                               report.Closed,
-		"loxilb.io/mtls-frontend-mode: required":                                  report.Closed,
-		"service.beta.kubernetes.io/load-balancer-source-ranges: 198.51.100.0/24": report.Closed,
-		"service.beta.kubernetes.io/azure-allowed-ip-ranges: 198.51.100.0/24":     report.Closed,
-		"example.test/denied-source-ranges: 198.51.100.0/24":                      report.Closed,
-		"service.beta.kubernetes.io/azure-allowed-ip-ranges: 0.0.0.0/0":           report.Alike,
-		"service.beta.kubernetes.io/aws-load-balancer-scheme: internal":           report.Different,
-		"example.test/team: shop":                                                 report.Alike,
-	} {
-		direct, patched := ranges+"annotations: {"+annotation+"}", ranges+"patch: {value: {metadata: {annotations: {"+annotation+"}}}}"
-		for _, manifests := range []string{
-			behindEnvoyGateway(annotation, ranges),
-			behindEnvoyGateway("", direct),
-			behindEnvoyGateway("", patched),
-			merging(behindEnvoyGateway("", other)) + classProxy(direct),
-			merging(behindEnvoyGateway("", other)) + classProxy(patched),
-			merging(behindEnvoyGateway("", other)) + defaultProxy(direct),
-			withoutOwnProxy() + defaultProxy(direct),
-			withoutOwnProxy() + `
----
-{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: eg}, spec: {chart: {spec: {chart: gateway-helm}},
-  values: {config: {envoyGateway: {envoyProxy: {provider: {kubernetes: {envoyService: {` + direct + `}}}}}}}}}`,
-		} {
-			if got := firstVerdict(t, manifests); got != want {
-				t.Errorf("the route is %s, want %s:\n%s", got, want, manifests)
-			}
-		}
-	}
-}
-
 func TestAnEnvoyProxyCountsOnlyWhereItApplies(t *testing.T) {
 	const private, internal = "type: ClusterIP", "annotations: {networking.gke.io/load-balancer-type: Internal}"
 	const external = "annotations: {networking.gke.io/load-balancer-type: External}"
@@ -120,20 +87,23 @@ func TestAnEnvoyProxyCountsOnlyWhereItApplies(t *testing.T) {
   spec: {source: {chart: gateway-helm, helm: {parameters: [{name: ` + name + `, value: ClusterIP}]}}}}`
 	}
 	for manifests, want := range map[string]report.Level{
-		withParameter(service + "type"):                                                report.Closed,
-		withParameter(service + "patch.value.0.value"):                                 report.Closed,
-		withParameter(service + "annotations.allowed-source-ranges"):                   report.Closed,
-		withParameter(service + "name"):                                                report.Different,
-		strings.Replace(withParameter(service+"type"), "ClusterIP", "'${TYPE}'", 1):    report.Closed,
-		strings.Replace(withParameter(service+"type"), "ClusterIP", "LoadBalancer", 1): report.Different,
-		withParameter("service.type"):                                                  report.Alike,
-		merging(behindEnvoyGateway("", "")) + classProxy("") + unknownController:       report.Closed,
-		withoutOwnProxy() + defaultProxy(private):                                      report.Closed,
-		behindEnvoyGateway("", "") + defaultProxy(private):                             report.Alike,
-		behindEnvoyGateway("", "annotations: {a: b}") + classProxy(internal):           report.Alike,
-		behindEnvoyGateway("", "annotations: {a: b}") + merging(classProxy(internal)):  report.Alike,
-		merging(behindEnvoyGateway("", external)) + classProxy(internal):               report.Alike,
-		merging(behindEnvoyGateway("", "")) + classProxy("") + otherController:         report.Alike,
+		withParameter(service + "type"):                                                                            report.Closed,
+		withParameter(service + "patch.value.0.value"):                                                             report.Closed,
+		withParameter(service + "annotations.allowed-source-ranges"):                                               report.Closed,
+		withParameter(service + "name"):                                                                            report.Different,
+		strings.Replace(withParameter(service+"type"), "ClusterIP", "'${TYPE}'", 1):                                report.Closed,
+		strings.Replace(withParameter(service+"type"), "ClusterIP", "LoadBalancer", 1):                             report.Different,
+		withParameter("service.type"):                                                                              report.Alike,
+		merging(behindEnvoyGateway("", "")) + classProxy("") + unknownController:                                   report.Closed,
+		merging(behindEnvoyGateway("", "")):                                                                        report.Closed,
+		withoutOwnProxy() + defaultProxy("") + strings.Replace(defaultProxy(external), "system", "other", 1):       report.Closed,
+		withoutOwnProxy() + defaultProxy(external) + strings.Replace(defaultProxy(external), "system", "other", 1): report.Alike,
+		withoutOwnProxy() + defaultProxy(private):                                                                  report.Closed,
+		behindEnvoyGateway("", "") + defaultProxy(private):                                                         report.Alike,
+		behindEnvoyGateway("", "annotations: {a: b}") + classProxy(internal):                                       report.Alike,
+		behindEnvoyGateway("", "annotations: {a: b}") + merging(classProxy(internal)):                              report.Alike,
+		merging(behindEnvoyGateway("", external)) + classProxy(internal):                                           report.Alike,
+		merging(behindEnvoyGateway("", "")) + classProxy("") + otherController:                                     report.Alike,
 	} {
 		if got := firstVerdict(t, manifests); got != want {
 			t.Errorf("the route is %s, want %s:\n%s", got, want, manifests)
@@ -155,97 +125,6 @@ func TestTheRangesOfADefaultEnvoyProxyBesideATrustedHop(t *testing.T) {
 	for ranges, want := range map[string]report.Level{"192.0.2.0/24": report.Different, "0.0.0.0/0": report.Alike} {
 		if got := firstVerdict(t, withoutOwnProxy()+oneHop+defaultProxy("loadBalancerSourceRanges: ["+ranges+"]")); got != want {
 			t.Errorf("with %s, the route is %s, want %s", ranges, got, want)
-		}
-	}
-}
-
-func TestContoursProvisionerPassesOnRestrictions(t *testing.T) {
-	for annotation, want := range map[string]string{
-		"service.beta.kubernetes.io/load-balancer-source-ranges: 192.0.2.0/24": "is closed",
-		"loxilb.io/mtls-frontend-mode: required":                               "is closed",
-		"networking.gke.io/load-balancer-type: Internal":                       "may be an internal one",
-		"example.test/team: shop":                                              "is alike",
-	} {
-		verdict := convertToText(t, httpProxy+`
----
-{apiVersion: projectcontour.io/v1alpha1, kind: ContourDeployment, metadata: {name: main},
-  spec: {envoy: {networkPublishing: {serviceAnnotations: {`+annotation+`}}}}}`)["HTTPProxy shop/app"]
-		if !strings.Contains(verdict, want) {
-			t.Errorf("with %s, the route %s", annotation, verdict)
-		}
-	}
-}
-
-func TestAnInternalLoadBalancerIsReported(t *testing.T) {
-	for annotation, want := range map[string]report.Level{
-		"networking.gke.io/load-balancer-type: Internal":                               report.Different,
-		"service.beta.kubernetes.io/alibaba-cloud-loadbalancer-address-type: intranet": report.Different,
-		"service.beta.kubernetes.io/scw-loadbalancer-private: 'true'":                  report.Different,
-		"load-balancer.hetzner.cloud/disable-public-network: 'true'":                   report.Different,
-		"load-balancer.hetzner.cloud/disable-public-network: 'false'":                  report.Alike,
-		"load-balancer.hetzner.cloud/use-private-ip: 'true'":                           report.Alike,
-	} {
-		for _, c := range []struct{ route, chart, values string }{
-			{ingressRoute, "traefik", "service: {annotations: {%s}}"},
-			{ingressRoute, "traefik", "service: {annotationsTCP: {%s}}"},
-			{ingressRoute, "traefik", "service: {additionalServices: {lan: {type: LoadBalancer, annotations: {%s}}}}"},
-			{httpProxy, "contour", "commonAnnotations: {%s}"},
-		} {
-			manifests := c.route + `
----
-{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: main},
-  spec: {chart: {spec: {chart: ` + c.chart + `}}, values: {` + fmt.Sprintf(c.values, annotation) + `}}}`
-			if got := firstVerdict(t, manifests); got != want {
-				t.Errorf("the route is %s, want %s:\n%s", got, want, manifests)
-			}
-		}
-	}
-}
-
-func TestARestrictionOfTheLoadBalancerClosesTheRoutes(t *testing.T) {
-	inputs := []struct{ route, manifests string }{
-		{"IngressRoute shop/app", ingressRoute + `
----
-{apiVersion: apps/v1, kind: Deployment, metadata: {name: traefik}, spec: {template: {metadata: {labels: {app: traefik}},
-  spec: {containers: [{image: "traefik:v3", args: ["--entrypoints.web.address=:80"]}]}}}}
----
-{apiVersion: v1, kind: Service, metadata: {name: traefik, annotations: {ANNOTATION}},
-  spec: {type: LoadBalancer, selector: {app: traefik}, ports: [{port: 80}], loadBalancerSourceRanges: [RANGES]}}`},
-		{"IngressRoute shop/app", ingressRoute + `
----
-{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: traefik}, spec: {chart: {spec: {chart: traefik}},
-  values: {service: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [RANGES]}}}}`},
-		{"Ingress shop/app", kongIngress + `
----
-{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: kong}, spec: {chart: {spec: {chart: kong}},
-  values: {proxy: {annotations: {ANNOTATION}, loadBalancerSourceRanges: [RANGES]}}}}`},
-		{"HTTPRoute shop/app", behindEnvoyGateway("", "annotations: {ANNOTATION}, loadBalancerSourceRanges: [RANGES]")},
-		{"Ingress shop/app", kongIngress + `
----
-{apiVersion: apps/v1, kind: Deployment, metadata: {name: proxy}, spec: {template: {metadata: {labels: {app: kong}},
-  spec: {containers: [{image: "kong:3.9", env: [{name: KONG_DATABASE, value: "off"}]}]}}}}
----
-{apiVersion: v1, kind: Service, metadata: {name: proxy, annotations: {ANNOTATION}},
-  spec: {type: LoadBalancer, selector: {app: kong}, ports: [{port: 80}], loadBalancerSourceRanges: [RANGES]}}`},
-	}
-	for _, input := range inputs {
-		for _, c := range []struct {
-			annotation, ranges string
-			wantClosed         bool
-		}{
-			{"service.cilium.io/src-ranges-policy: deny", "192.0.2.0/24", true},
-			{"service.cilium.io/src-ranges-policy: deny", "0.0.0.0/0", true},
-			{"service.cilium.io/src-ranges-policy: deny", "", false},
-			{"service.cilium.io/src-ranges-policy: '${POLICY}'", "192.0.2.0/24", true},
-			{"service.cilium.io/src-ranges-policy: allow", "192.0.2.0/24", false},
-			{"loxilb.io/mtls-frontend-mode: required", "", true},
-			{"loxilb.io/mtls-frontend-mode: disabled", "192.0.2.0/24", false},
-		} {
-			manifests := strings.NewReplacer("ANNOTATION", c.annotation, "RANGES", c.ranges).Replace(input.manifests)
-			verdict := convertToText(t, manifests)[input.route]
-			if closed := strings.HasPrefix(verdict, "is closed"); verdict == "" || closed != c.wantClosed {
-				t.Errorf("the route %s, but closed should be %t:\n%s", verdict, c.wantClosed, manifests)
-			}
 		}
 	}
 }
@@ -304,6 +183,7 @@ func TestAFolderIsNamedExactlyOrReported(t *testing.T) {
 		{root: notFound, rival: `conditions: [{regex: "/.*"}, ` + ifHeader + `], ` + open, wantReported: true},
 		{root: protected, rival: `conditions: [{exact: /a/}, ` + ifHeader + `], ` + open, wantExact: true, wantReported: true},
 		{root: protected, rival: `conditions: [{exact: /a/}], ` + open, wantExact: true},
+		{root: `conditions: [{regex: "/(a|admin)"}], ` + protected, rival: `conditions: [{regex: "/b.*"}], ` + open, wantExact: true},
 		{root: open, rival: `conditions: [{regex: "/.*"}, ` + ifHeader + `], ` + open},
 	} {
 		outputs := convertToText(t, `{apiVersion: projectcontour.io/v1, kind: HTTPProxy, metadata: {name: app},

@@ -92,6 +92,7 @@ func (t *translation) readInstallations() {
 	}
 	hasWorkloads := len(t.installations) > 0
 	for _, values := range t.Values() {
+		t.addBalancers(values.Key("service"))
 		if !hasWorkloads {
 			t.readChart(findOrAdd(values.Object(), values, defaultChartOptions()), values)
 		}
@@ -117,12 +118,7 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 	t.readExposure(in, values)
 	additionalServices := values.Get("service.additionalServices")
 	for _, name := range additionalServices.Keys() {
-		service := additionalServices.Key(name)
-		isPrivate := framework.IsPrivate(service, noDefaultServiceType) || framework.IsPrivate(service.Key("spec"), noDefaultServiceType)
-		in.privateServices[strings.ToLower(name)] = isPrivate
-		if !isPrivate {
-			t.markIfServiceIsInternal(service)
-		}
+		in.privateServices[strings.ToLower(name)] = isPrivateService(additionalServices.Key(name))
 	}
 	in.get("providers.file.content") // marks the option as converted
 	t.readFile(in, values.Get("providers.file.content"))
@@ -152,14 +148,20 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 		if !in.privateServices["default"] {
 			// Either this Service is public, or nothing exposes Traefik. In the second case, ChartExposure makes all routes fail closed.
 			t.ChartExposure(values, service)
-			t.markIfServiceIsInternal(service)
 		}
 	}
 }
 
-func (t *translation) markIfServiceIsInternal(service framework.Field) {
-	for _, key := range []string{"annotations", "annotationsTCP", "annotationsUDP"} {
-		t.MarkIfInternal(service.Key(key))
+func isPrivateService(service framework.Field) bool {
+	return framework.IsPrivate(service, noDefaultServiceType) || framework.IsPrivate(service.Key("spec"), noDefaultServiceType)
+}
+
+func (t *translation) addBalancers(service framework.Field) {
+	t.AddBalancer("", service.Without([]string{"additionalServices"}))
+	for _, name := range service.Key("additionalServices").Keys() {
+		if additional := service.Key("additionalServices").Key(name); !isPrivateService(additional) {
+			t.AddBalancer(name, additional)
+		}
 	}
 }
 

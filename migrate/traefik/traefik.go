@@ -34,9 +34,6 @@ func Product() framework.Product {
 			annotationPrefix + "service.sticky.*",
 			annotationPrefix + "service.n*", // service.nativelb and service.nodeportlb
 		},
-		AccessControlValues: []string{
-			"ports", "providers", "tlsOptions", "env", "volumes", "extraObjects", "globalArguments", "additional", "deployment.additional",
-		},
 		ChartObjects: chartObjects,
 		Convert:      convert,
 		FeatureTable: conversionTable(),

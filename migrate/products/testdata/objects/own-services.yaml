@@ -25,7 +25,8 @@
 ...
 # Kong keeps its source ranges, too.
 #= Ingress shop/w: is alike
-#= EdgePolicy shop/kong-clients: "allow":["10.0.0.0/8"]
+#= EdgePolicy edge/kong-clients: "allow":["10.0.0.0/8"]
+#= Gateway edge/kong: "headgate.io/policies":"kong-clients"
 {apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: r}, spec: {chart: {spec: {chart: kong}}, values: {proxy: {type: ClusterIP}}}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: own}, spec: {type: LoadBalancer, selector: {app.kubernetes.io/name: kong, app.kubernetes.io/instance: r}, ports: [{port: 80}, {port: 443}], loadBalancerSourceRanges: [10.0.0.0/8]}}

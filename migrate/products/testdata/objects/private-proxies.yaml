@@ -73,7 +73,8 @@
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: w, annotations: {}}, spec: {ingressClassName: kong, rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: w, port: {number: 80}}}}]}}]}}
 ...
 # An annotation has the source ranges.
-#= EdgePolicy shop/kong-clients: "allow":["10.0.0.0/8"]
+#= EdgePolicy edge/kong-clients: "allow":["10.0.0.0/8"]
+#= Gateway edge/kong: "headgate.io/policies":"kong-clients"
 {apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: r}, spec: {chart: {spec: {chart: kong}}, values: {proxy: {annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: 10.0.0.0/8}}}}}
 ---
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: w, annotations: {}}, spec: {ingressClassName: kong, rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: w, port: {number: 80}}}}]}}]}}

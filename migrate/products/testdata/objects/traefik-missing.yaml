@@ -24,7 +24,7 @@
 ---
 {apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: files}, spec: {sources: [{chart: traefik, helm: {valueFiles: [$values/traefik.yaml]}}]}}
 ---
-{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: parameters}, spec: {source: {chart: traefik, helm: {parameters: [{name: a, value: b}, {name: "additionalArguments[0]", value: b}]}}}}
+{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: parameters}, spec: {source: {chart: traefik, helm: {parameters: [{name: image.tag, value: b}, {name: "additionalArguments[0]", value: b}]}}}}
 ---
 {apiVersion: traefik.io/v1alpha1, kind: Middleware, metadata: {name: office}, spec: {ipAllowList: {sourceRange: [10.0.0.0/8]}}}
 ---

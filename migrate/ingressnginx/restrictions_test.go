@@ -1,6 +1,8 @@
 package ingressnginx
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -83,5 +85,55 @@ func TestOnlyThePrivateOfTwoClassesIsBlocked(t *testing.T) {
 	}
 	if strings.Contains(generatedConfig, "external-private") || strings.Contains(generatedConfig, "::/0") {
 		t.Errorf("the class external must not be blocked:\n%s", generatedConfig)
+	}
+}
+
+const (
+	officeOnly = "type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]"
+	tcpPorts   = "/nginx-ingress-controller, --tcp-services-configmap=edge/tcp, --udp-services-configmap=edge/udp"
+)
+
+func TestRestrictedPortsStayClosedUntilAccepted(t *testing.T) {
+	for service, isRestricted := range map[string]bool{"type: LoadBalancer": false, "type: ClusterIP": true, officeOnly: true} {
+		fill := strings.NewReplacer("SERVICE", service, " HOSTPORT", "", "/nginx-ingress-controller", tcpPorts)
+		site := "-- controller.yaml --\n" + fill.Replace(controllerBehindService)
+		hasPorts := func(r *Report) bool {
+			ports := loadGeneratedConfig(t, r).Compat.IngressNginx
+			return ports.TCPServices != "" || ports.UDPServices != ""
+		}
+		result := migrateRepository(t, site)
+		at := slices.IndexFunc(result.Findings, func(f Finding) bool { return strings.Contains(f.Message, "TCP and UDP ports") })
+		if hasPorts(result) == isRestricted || at >= 0 != isRestricted {
+			t.Fatalf("with %s, the findings are %v, and the configuration is:\n%s", service, result.Findings, result.Config)
+		}
+		if isRestricted && !hasPorts(migrateRepository(t, site, result.Findings[at].Cause)) {
+			t.Errorf("with %s, --accept does not open the ports", service)
+		}
+	}
+}
+
+func TestLiftingABlockReportsTheSourceRanges(t *testing.T) {
+	const cdn = `---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {use-forwarded-headers: "true"}}`
+	controller := strings.NewReplacer("SERVICE", officeOnly, " HOSTPORT", "", "/nginx-ingress-controller",
+		"/nginx-ingress-controller, --configmap=edge/settings").Replace(controllerBehindService)
+	annotated := strings.Replace(controller, "Service\nmetadata: {", "Service\nmetadata: {annotations: {kubernetes.io/elb.acl-id: a}, ", 1)
+	for _, manifests := range []string{controller + cdn, annotated} {
+		for _, overrides := range [][]string{nil, {"block.cidrs="}} {
+			in, options := NewInput(), testOptions()
+			options.Overrides = overrides
+			addFile(in, "site.yaml", []byte(manifests+"\n---\n"+shopIngress), "edge")
+			result, err := Migrate(in, options)
+			if err != nil {
+				t.Fatal(err)
+			}
+			namesRanges := slices.ContainsFunc(result.Findings, func(f Finding) bool {
+				return f.Level == Different && strings.Contains(f.Message, "(10.0.0.0/8) are not carried over")
+			})
+			isBlocked := strings.Contains(string(result.Config), "0.0.0.0/0")
+			if !namesRanges || isBlocked != (overrides == nil) || isBlocked != strings.Contains(fmt.Sprint(result.Ingresses), "rejects all") {
+				t.Errorf("with --set %v, the report is:\n%s\n%s", overrides, result.Page().Text(), result.Config)
+			}
+		}
 	}
 }
