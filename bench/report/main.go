@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -33,13 +34,14 @@ func main() {
 	pagesOnly := flag.Bool("pages-only", false, "measure nothing, and write the pages from "+publishedFile)
 	skip := flag.String("skip", "", "`names` of benchmarks to leave out, separated by commas; the page says that they were not measured")
 	keep := flag.String("keep", "", "`names` of benchmarks whose published results stay; the page says that they are older")
+	only := flag.String("only", "", "`names` of benchmarks to measure afresh; all other published results stay, as with -keep")
 	timeLimit := flag.Duration("for", time.Hour, "leave out the benchmarks that have not ended after this `time`")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM) //nolint:forbidigo // main makes the context
 	err := os.Chdir(*root)
 	if err == nil && !*pagesOnly {
-		err = measureAndPublish(ctx, splitNames(*skip), splitNames(*keep), *timeLimit)
+		err = measureAndPublish(ctx, splitNames(*skip), splitNames(*keep), splitNames(*only), *timeLimit)
 	}
 	if err == nil {
 		err = writePublishedPages()
@@ -55,13 +57,23 @@ func splitNames(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 }
 
-func measureAndPublish(ctx context.Context, skip, keep []string, timeLimit time.Duration) error {
+func measureAndPublish(ctx context.Context, skip, keep, only []string, timeLimit time.Duration) error {
 	runOrigin, err := currentOrigin(ctx)
 	if err != nil {
 		return err
 	}
 	warnOfMissingPeers(os.Stdout)
 	r := runner{folder: workFolder, origin: runOrigin, skip: skip, timeLimit: timeLimit, progress: os.Stdout}
+	if len(only) > 0 {
+		if keep, err = namesExcept(plan(), only); err != nil {
+			return err
+		}
+		// A folder of its own leaves an interrupted full run as it is.
+		r.folder = workFolder + "/only"
+		if err := os.RemoveAll(r.folder); err != nil {
+			return err
+		}
+	}
 	if len(keep) > 0 {
 		var published results
 		if err := readJSON(publishedFile, &published); err != nil {
@@ -76,6 +88,18 @@ func measureAndPublish(ctx context.Context, skip, keep []string, timeLimit time.
 		return err
 	}
 	return writeJSON(publishedFile, all)
+}
+
+func namesExcept(plan []benchmark, excepted []string) (names []string, err error) {
+	for _, b := range plan {
+		names = append(names, b.name)
+	}
+	for _, name := range excepted {
+		if !slices.Contains(names, name) {
+			return nil, fmt.Errorf("there is no benchmark %q; choose ONLY from %s", name, strings.Join(names, ", "))
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return slices.Contains(excepted, name) }), nil
 }
 
 // warnOfMissingPeers runs before the first benchmark, because the gaps in the pages would only show half an hour later.

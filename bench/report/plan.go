@@ -9,7 +9,7 @@ type benchmark struct {
 
 // plan lists the benchmarks by decreasing importance, because the time limit may cut off the end of the list.
 //
-// The whole run should take about 45 minutes on two cores, so most benchmarks use fewer repetitions than their own make targets.
+// The whole run should take about 50 minutes on two cores, so most benchmarks use fewer repetitions than their own make targets.
 // templates/measurements.tmpl mentions these numbers, so update it when you change them.
 func plan() []benchmark {
 	// bench-cpu starts two proxy setups three times, and compares them in pairs of runs. "-latency 0" skips its latency measurement.

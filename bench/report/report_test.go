@@ -195,3 +195,17 @@ func TestThePageNamesResultsThatWereKept(t *testing.T) {
 		}
 	}
 }
+
+func TestARunOfOneBenchmarkKeepsTheOthersAndSaysSo(t *testing.T) {
+	three := []benchmark{{name: "a"}, {name: "b"}, {name: "c"}}
+	if others, err := namesExcept(three, []string{"b"}); strings.Join(others, ",") != "a,c" || err != nil {
+		t.Errorf("the kept benchmarks are %q (%v), want a and c", others, err)
+	}
+	_, err := namesExcept(three, []string{"typo"})
+	wantError(t, err, `no benchmark "typo"`)
+
+	all := results{{Name: "a", Kept: true}, {Name: "b"}, {Name: "c", Kept: true}}
+	if got := all.Renewed(); got != "b" {
+		t.Errorf("the page names %q as measured, want b", got)
+	}
+}

@@ -163,6 +163,14 @@ func (all results) Skipped() string { return all.names(func(r result) bool { ret
 
 func (all results) Kept() string { return all.names(func(r result) bool { return r.Kept }) }
 
+// Renewed names the measured benchmarks if they are fewer than the kept ones.
+func (all results) Renewed() string {
+	if 2*len(all.Measured()) >= len(all) {
+		return ""
+	}
+	return all.names(func(r result) bool { return !r.Kept })
+}
+
 func (all results) names(wanted func(result) bool) string {
 	var names []string
 	for _, r := range all {
