@@ -4,10 +4,10 @@
 .PHONY: bench-programs bench-report bench-cpu bench-failover-storm bench-tail-latency bench-scrape bench-memory bench-propagation
 .PHONY: bench-gateway bench-policies bench-webhook bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach
 .PHONY: bench-clusters bench-control-plane bench-l4 bench-soak bench-overload bench-transfers bench-websockets bench-regex
-.PHONY: bench-dashboard bench-commands bench-balancing
+.PHONY: bench-dashboard bench-commands bench-balancing bench-crawlers
 
 # The programs that bench/report/plan.go runs. One go command builds them all, and links only those that have changed.
-REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 restart overload websockets regex balancing
+REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 restart overload websockets regex balancing crawlers
 
 bench-programs: ## build everything that bench-report runs
 	@scripts/install-deps.sh bench
@@ -16,7 +16,7 @@ bench-programs: ## build everything that bench-report runs
 	@for program in build/bench-programs/*; do cp -f "$$program" "bin/bench-$${program##*/}"; done
 
 bench-report: need-root bench-programs ## run the main benchmarks and write docs/performance.md (root, idle machine; FOR=13m: time limit; SKIP=NAME,NAME)
-	@bin/bench-report -skip '$(SKIP)' -keep '$(KEEP)' $(if $(FOR),-for $(FOR))
+	@bin/bench-report -skip '$(SKIP)' -keep '$(KEEP)' -only '$(ONLY)' $(if $(FOR),-for $(FOR))
 
 bench-cpu: ## measure CPU time and latency a request beside static nginx and HAProxy (root; QUICK=1: short; FEATURES=1: cost of annotations)
 	@scripts/install-deps.sh bench
@@ -160,6 +160,12 @@ bench-balancing: ## measure the latency with uneven pods, beside HAProxy and Tra
 	@$(MAKE) build
 	$(GO_ENV) go build -o bin/bench-balancing ./bench/balancing
 	@bin/bench-balancing
+
+bench-crawlers: ## measure what people get while crawlers fill the pods, beside HAProxy (root; QUICK=1: short)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build
+	$(GO_ENV) go build -o bin/bench-crawlers ./bench/crawlers
+	@bin/bench-crawlers
 
 bench-transfers: ## measure a distant client's transfers, and the memory of stalled ones, beside HAProxy (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
