@@ -188,6 +188,8 @@ func TestBadValues(t *testing.T) {
 			"F:3: loadBalancer: written twice (first in line 2): move its keys into that section, and remove this line"},
 		{"sslRedirect: true\nsslRedirect: false", "F:2: sslRedirect: written twice (first in line 1): keep one"},
 		{"a: b: c", "F:1: not YAML: mapping values are not allowed in this context"},
+		{"```yaml\nmanifests: [m]\n```\n", "F:1: not YAML: found character that cannot start any token; remove the lines with ```, " +
+			"which are the fence of a Markdown code block"},
 		{"manifests: [m]\nproxy:\n\tmode: managed\n", "F:3: not YAML: found character that cannot start any token; indent with spaces, not tabs"},
 		{"stateDir: /s\nproxy: {mode: managed\nlog: {}\n", "F:2: not YAML: did not find expected ',' or '}'"},
 		// In the next two cases, "hunter2" is a secret that the message must not quote.

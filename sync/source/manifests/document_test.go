@@ -45,6 +45,8 @@ func TestNoDocumentIsDropped(t *testing.T) {
 		{"two JSON objects after a YAML comment", "# two\n" + secret("a") + "\n" + secret("b"), "write --- between documents"},
 		{"an indented document, then an unindented one", indentedService + "\n" + a, "write --- between documents"},
 		{"a non-breaking space after a colon", strings.Replace(a, "kind: ", "kind:\u00a0", 1), "non-breaking space"},
+		{"a Markdown fence", "```yaml\n" + a + "```\n", "the fence of a Markdown code block"},
+		{"the end of a Markdown fence", a + "```\n", "the fence of a Markdown code block"},
 		{"a tab as indentation", strings.Replace(a, "  name", "\tname", 1), "not tabs"},
 		{"no marker between two documents", a + b, "write --- between documents"},
 		{"UTF-16 with an odd number of bytes", "\xff\xfe" + utf16LE(both) + "x", "this is not YAML"},
