@@ -20,6 +20,8 @@ type draft struct {
 	// savedText is the invalid manifest as JSON. It is saved to disk, so that the draft can be rebuilt after a restart. savedText.json is nil
 	// if saving would be dangerous, because the text on its own would pass as a valid object, and would then be served.
 	savedText objectText
+	// wasServed is set if the draft is a valid object that another file has taken over. Its text is in the file's saved copy.
+	wasServed bool
 	// unknownNamespace is true if the manifest's namespace is invalid.
 	unknownNamespace bool
 	// The method join combines the draft with a last good version. These fields cache its last argument and its last result.
@@ -225,16 +227,20 @@ func (d *draft) inheritNamespace(earlier []*object) {
 // asDraftOf turns o, the second definition of an object, into a draft for the first definition. For example, two files define the Ingress
 // "shop". Only the first is served, but the second may add a login, so its paths must fail closed.
 func (o *object) asDraftOf(first snapshot.Object) *draft {
+	if !o.mayRestrictMoreThan(first) {
+		return nil
+	}
+	o.duplicate = cmp.Or(o.duplicate, &draft{object: o}) // cached, so that every call returns the same draft
+	return o.duplicate
+}
+
+func (o *object) mayRestrictMoreThan(other snapshot.Object) bool {
 	withoutMeta := func(o snapshot.Object) snapshot.Object {
 		o = shallow.Copy(o)
 		*o.Metadata() = snapshot.Meta{}
 		return o
 	}
-	if roleOf(o.id.kind) == roleNone || reflect.DeepEqual(withoutMeta(o.value), withoutMeta(first)) {
-		return nil
-	}
-	o.duplicate = cmp.Or(o.duplicate, &draft{object: o}) // cached, so that every call returns the same draft
-	return o.duplicate
+	return roleOf(o.id.kind) != roleNone && !reflect.DeepEqual(withoutMeta(o.value), withoutMeta(other))
 }
 
 // join combines the draft with the last good version, which may be nil. It returns the object for the snapshot, or nil for none.

@@ -21,7 +21,7 @@ import (
 )
 
 // folder is a folder of manifest files, with the objects that were last read from them. If a file becomes unreadable, invalid or empty,
-// its previous objects stay in service.
+// its previous objects stay in service, but those that grant access admit nobody.
 type folder struct {
 	path             string
 	prefix           string // is put before file names in messages; "" if there is only one folder
@@ -50,6 +50,7 @@ type folder struct {
 //   - At startup, it can be unknown whether a recently modified file is complete. Its objects then take effect, but the previous
 //     objects that are missing from it also stay in service for a grace period.
 type file struct {
+	path            string
 	stamp           fileStamp // the size, times and inode at the last read; cleared to force another parse
 	stampIsReliable bool      // the stamp is old enough that an equal stamp proves equal content
 	content         []byte
@@ -74,6 +75,15 @@ type parsed struct {
 	ignored kindCount
 	// wasEmptied is set if the objects are left over from before the file became empty.
 	wasEmptied bool
+}
+
+// withUnknownContent returns what to serve while it is unknown what the file should hold. The new content may have revoked a user, so the
+// file counts as one with a syntax error.
+func (p parsed) withUnknownContent(faults ...snapshot.Fault) parsed {
+	kept := (&parseResult{hasSyntaxError: true}).mergeWith(p)
+	kept.wasEmptied = p.wasEmptied
+	kept.faults = faults
+	return kept
 }
 
 // fileStamp is the metadata by which a change of a file is detected. It includes the ctime, which touch(1) cannot set back.
@@ -198,7 +208,7 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	state := f.files[name]
 	isNew := state == nil
 	if isNew {
-		state = &file{}
+		state = &file{path: path}
 		f.files[name] = state
 	}
 	// If the grace period for missing objects is over, clear the stamp. The file is then parsed again, which drops those objects.
@@ -210,12 +220,18 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	readStartedAt := time.Now()
 	read, err := f.readFile(root, name, state)
 	switch {
+	case err != nil && !isNew && hasVanished(root, name):
+		f.scheduleScan(debounceDelay) // An editor may be replacing the file. The next scan finds it again, or finds it deleted.
 	case err != nil:
 		if isNew {
 			state.parsed = f.lastGoodStore.restore(path, f.origin(name))
 		}
-		*state = file{parsed: state.parsed} // Keep the objects, but read the file again next time.
-		state.faults = []snapshot.Fault{{Origin: f.origin(name), Message: whyUnreadable(err)}}
+		fault := snapshot.Fault{Origin: f.origin(name), Message: whyUnreadable(err)}
+		if len(state.objects) > 0 {
+			fault.Message += "; its last good version is still served, " + admitsNobody
+			fault.KeepsLastGood = true
+		}
+		*state = file{path: path, parsed: state.withUnknownContent(fault)} // Without a stamp, the file is read again next time.
 	case read.unchanged:
 	case f.isBeingWritten(path, state, read):
 		if isNew {
@@ -232,8 +248,13 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	}
 }
 
+func hasVanished(root *os.Root, name string) bool {
+	_, err := root.Lstat(name)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
 func (f *folder) applyContent(name string, state *file, read fileContent, now time.Time) {
-	path := filepath.Join(f.path, name)
+	path := state.path
 	hadGracePeriod := !state.keepMissingUntil.IsZero()
 	if hadGracePeriod && read.stamp == state.stamp {
 		return // The file is unchanged, and its grace period is still running. At the end of that period, refreshFile clears state.stamp.
@@ -244,7 +265,7 @@ func (f *folder) applyContent(name string, state *file, read fileContent, now ti
 	// After a grace period, even the same content must be parsed again, to drop the objects that were kept.
 	canSkipParsing := hasStamp && bytes.Equal(state.content, read.text) && !hadGracePeriod
 	// Record the new content, and keep the previous objects for now. This also ends any grace period, and clears writeWarning.
-	*state = file{stamp: read.stamp, content: read.text, parsed: state.parsed}
+	*state = file{path: path, stamp: read.stamp, content: read.text, parsed: state.parsed}
 	if canSkipParsing {
 		return
 	}
@@ -264,10 +285,8 @@ func (f *folder) applyContent(name string, state *file, read fileContent, now ti
 	// A failed command leaves its output file empty. Without the file's protected paths, a broader public path would get their requests.
 	// But a generated file is also empty once its last user is revoked. A syntax error has the right effect in both cases.
 	if isEmpty && len(state.objects)+len(state.drafts) > 0 {
-		result.hasSyntaxError = true
-		state.parsed = result.mergeWith(state.parsed)
+		state.parsed = state.withUnknownContent(snapshot.Fault{Origin: f.origin(name), KeepsLastGood: true, Message: emptiedMessage})
 		state.wasEmptied = true
-		state.faults = []snapshot.Fault{{Origin: f.origin(name), KeepsLastGood: true, Message: emptiedMessage}}
 		return
 	}
 	if mayBeIncomplete {
@@ -277,8 +296,11 @@ func (f *folder) applyContent(name string, state *file, read fileContent, now ti
 	f.lastGoodStore.enqueue(path, result)
 }
 
-const emptiedMessage = "the file has become empty, so its last good version is still served, but its credentials, policies and grants " +
-	"admit nobody: write it again, or delete it to remove its objects"
+const (
+	admitsNobody   = "but its credentials, policies and grants admit nobody"
+	emptiedMessage = "the file has become empty, so its last good version is still served, " + admitsNobody +
+		": write it again, or delete it to remove its objects"
+)
 
 // commentedOutKind matches the field in block style, in flow style and in JSON.
 var commentedOutKind = lazyregexp.New(`(?m)^[ \t]*#[ \t#-]*(?:\{(?:.*,)?[ \t]*)?"?kind"?:`)
@@ -287,6 +309,14 @@ var commentedOutKind = lazyregexp.New(`(?m)^[ \t]*#[ \t#-]*(?:\{(?:.*,)?[ \t]*)?
 func hasCommentedOutObject(content []byte) bool {
 	text, _ := textfile.Decode(content) // The caller has parsed the content without an error.
 	return commentedOutKind.Match(text)
+}
+
+func (f *file) appendFaults(faults []snapshot.Fault) []snapshot.Fault {
+	faults = append(faults, f.faults...)
+	if f.writeWarning != nil {
+		faults = append(faults, *f.writeWarning)
+	}
+	return faults
 }
 
 func (f *folder) origin(name string) string { return filepath.Join(f.prefix, name) }
@@ -347,19 +377,18 @@ var (
 )
 
 func whyUnreadable(err error) string {
-	const kept = "; what it last held is still served"
 	switch {
 	case errors.Is(err, errTooLarge):
-		return fmt.Sprintf("the file is larger than %d MiB: split it"+kept, MaxFileBytes>>20)
+		return fmt.Sprintf("the file is larger than %d MiB: split it", MaxFileBytes>>20)
 	case errors.Is(err, errNotRegular):
-		return "this is neither a regular file nor a link to one: remove it or give it another ending" + kept
+		return "this is neither a regular file nor a link to one: remove it or give it another ending"
 	case errors.Is(err, fs.ErrNotExist):
-		return "the symbolic link leads nowhere: remove it or its file's name must be corrected" + kept
+		return "the symbolic link leads nowhere: remove it, or correct its target"
 	case strings.Contains(err.Error(), "escapes from parent"):
 		// os.Root has no sentinel error for this case.
-		return "the symbolic link leads out of the folder, and is not followed: copy the file into the folder" + kept
+		return "the symbolic link leads out of the folder, and is not followed: copy the file into the folder"
 	}
-	return fmt.Sprintf("the file cannot be read (%v): make it readable for headgate"+kept, withoutPath(err))
+	return fmt.Sprintf("the file cannot be read (%v): make it readable for headgate", withoutPath(err))
 }
 
 // withoutPath strips the operation and the path from an error, because the fault already names the file.

@@ -153,11 +153,10 @@ func TestLinksStayInTheFolder(t *testing.T) {
 	env.write(".hidden.yaml", "nonsense: [")
 	env.write("notes.txt", "nonsense: [")
 	env.write("shop.yaml~", "nonsense: [")
-	const kept = "; what it last held is still served"
 	expectSnapshot(t, env.scan(),
-		"fault absolute.yaml: the symbolic link leads out of the folder, and is not followed: copy the file into the folder"+kept,
-		"fault dangling.yaml: the symbolic link leads nowhere: remove it or its file's name must be corrected"+kept,
-		"fault linked.yaml: this is neither a regular file nor a link to one: remove it or give it another ending"+kept)
+		"fault absolute.yaml: the symbolic link leads out of the folder, and is not followed: copy the file into the folder",
+		"fault dangling.yaml: the symbolic link leads nowhere: remove it, or correct its target",
+		"fault linked.yaml: this is neither a regular file nor a link to one: remove it or give it another ending")
 }
 
 func TestVanishedFolderKeepsItsObjects(t *testing.T) {
@@ -193,7 +192,7 @@ func TestLimits(t *testing.T) {
 		"d: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d,*d]\nf: &f [*e,*e,*e,*e,*e,*e,*e,*e,*e]\n"+
 		"g: &g [*f,*f,*f,*f,*f,*f,*f,*f,*f]\nh: [*g,*g,*g,*g,*g,*g,*g,*g,*g]\n")
 	expectSnapshot(t, env.scan(),
-		"fault big.yaml: the file is larger than 16 MiB: split it; what it last held is still served",
+		"fault big.yaml: the file is larger than 16 MiB: split it",
 		"fault bomb.yaml:1: with its aliases resolved, the document is larger than 3 MiB: no API server would take it",
 		"fault long.yaml:1: the document is larger than 3 MiB: no API server would take it")
 }

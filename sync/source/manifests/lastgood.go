@@ -130,6 +130,7 @@ func (s *lastGoodStore) write(name string, result *parseResult) error {
 		return err
 	}
 	texts := append(lastGoodTexts(result, previousCopy), result.texts...)
+	takeTextsOfMoved(result.drafts, previousCopy)
 	for _, d := range result.drafts {
 		texts = append(texts, d.savedText)
 	}

@@ -13,7 +13,7 @@
 //
 // An error is reported as a Fault with file, line and field, and earlier objects stay in service:
 //   - An invalid object keeps its last good version.
-//   - A file with a syntax error keeps all its previous objects.
+//   - A file with a syntax error keeps all its previous objects, and so does one that is empty or cannot be read.
 //   - A missing or unreadable folder keeps everything. To remove objects, remove their files.
 //
 // This also holds after a restart, because Config.StateDir has a copy of each file's served objects.
@@ -352,15 +352,12 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 		}
 		next.Faults = append(next.Faults, f.misnamed...)
 		for _, manifestFile := range f.sortedFiles() {
-			next.Faults = append(next.Faults, manifestFile.faults...)
-			if manifestFile.writeWarning != nil {
-				next.Faults = append(next.Faults, *manifestFile.writeWarning)
-			}
 			ignored.add(manifestFile.ignored)
 			if manifestFile.wasEmptied {
 				emptiedFiles = append(emptiedFiles, manifestFile)
 				continue
 			}
+			next.Faults = manifestFile.appendFaults(next.Faults)
 			for _, d := range manifestFile.drafts {
 				drafts.add(d)
 			}
@@ -375,17 +372,19 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			}
 		}
 	}
-	// The other definition may also be a forgotten duplicate. So where the two differ, the emptied file's access control still fails closed.
+	for _, emptied := range emptiedFiles {
+		if emptied.giveUpMoved(func(id objectID) snapshot.Object { return byKind[id.kind][id.key] }) {
+			s.lastGoodStore.enqueue(emptied.path, &parseResult{parsed: emptied.parsed})
+		}
+		next.Faults = emptied.appendFaults(next.Faults)
+	}
 	for _, emptied := range emptiedFiles {
 		for _, d := range emptied.drafts {
-			if moved := byKind[d.id.kind][d.id.key]; moved != nil {
-				d = d.asDraftOf(moved)
-			}
 			drafts.add(d)
 		}
 		for _, o := range emptied.objects {
-			if moved := byKind[o.id.kind][o.id.key]; moved != nil {
-				drafts.add(o.asDraftOf(moved))
+			if first := byKind[o.id.kind][o.id.key]; first != nil {
+				drafts.add(o.asDraftOf(first))
 			} else {
 				add(o)
 			}

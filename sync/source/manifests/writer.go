@@ -19,6 +19,9 @@ import (
 const (
 	// slowWriterThreshold is how long a file may be open for writing before that is reported.
 	slowWriterThreshold = 10 * time.Second
+	// stuckWriterThreshold is how long a file may be open for writing before it counts as unreadable. A slow generator must not close the
+	// routes that use its policies, but a program that never closes the file must not keep a revoked key valid.
+	stuckWriterThreshold = 2 * time.Minute
 	// truncationLag is how long a newly emptied file counts as being written. A writer that truncates a file causes an inotify event only
 	// after the kernel has freed the file's blocks. Until then, the file looks empty and shows no sign of a writer. This matters only if no
 	// file lease can be taken.
@@ -86,6 +89,11 @@ func (f *folder) postpone(name string, state *file, now time.Time) {
 	} else {
 		// Also scan no later than the moment at which the writer must be reported as slow.
 		f.scheduleScan(max(debounceDelay, slowWriterThreshold-waited))
+	}
+	if waited >= stuckWriterThreshold {
+		state.parsed = state.withUnknownContent(state.faults...)
+		state.stamp = fileStamp{} // Parse the finished file even if its content is the old one, so that it admits again.
+		state.writeWarning.Message += ", " + admitsNobody
 	}
 }
 

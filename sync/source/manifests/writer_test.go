@@ -69,7 +69,7 @@ func TestAFileThatIsBeingWrittenIsNotRead(t *testing.T) {
 			expectSnapshot(t, env.scan(), servedA, servedB, "Service default/web @other.yaml:1")
 			env.must(os.Remove(filepath.Join(env.folder, "other.yaml")))
 			env.now = env.now.Add(24 * time.Hour) // a file that stays open this long is reported, but still not read
-			expectSnapshot(t, env.scan(), servedA, servedB, stillOpenFault)
+			expectSnapshot(t, env.scan(), servedA, servedB, stillOpenFault+", "+admitsNobody)
 			finish()
 			expectSnapshot(t, env.scan(), "Ingress default/a new.test @site.yaml:1")
 		})

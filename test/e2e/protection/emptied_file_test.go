@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -118,6 +120,8 @@ type fileState struct {
 	kept, deleted bool
 	other         string // "strict" or "lax" puts that definition into the other file
 	hadOther      bool   // the other file exists from the start
+	losesOther    bool   // the other file is deleted in a later step
+	link          string // the file becomes a symbolic link to this target, and so cannot be read
 }
 
 const brokenYAML = "{"
@@ -126,7 +130,11 @@ var fileStates = []fileState{
 	{name: "emptied"},
 	{name: "empty-list", content: "apiVersion: v1\nkind: List\nitems: []\n"},
 	{name: "broken", content: brokenYAML},
+	{name: "dangling-link", link: "gone"},
+	{name: "outside-link", link: "../headgate.yaml"},
 	{name: "deleted", deleted: true},
+	{name: "moved-then-deleted", other: "strict", losesOther: true},
+	{name: "opened-then-deleted", other: "lax", losesOther: true},
 	{name: "moved", content: "# Moved to the other file.\n", other: "strict"},
 	{name: "moved-and-opened", other: "lax"},
 	{name: "duplicated", kept: true, other: "lax"},
@@ -137,6 +145,11 @@ var fileStates = []fileState{
 // admits predicts the results while the file is in this state.
 func (f fileState) admits(g fileGuard) (member, stranger bool) {
 	switch {
+	case f.losesOther && f.other == "lax":
+		// The old definition is not served again, but the public rule gets its path only for the clients that it lists.
+		return g.isClientList && !g.isStream, false
+	case f.losesOther:
+		return fileState{deleted: true}.admits(g)
 	case f.deleted && f.other != "":
 		return true, f.other == "lax"
 	case f.deleted:
@@ -225,14 +238,30 @@ func TestEveryStateOfAFileWithEveryKindOfAccessControl(t *testing.T) {
 		if c.state.other != "" {
 			c.writeOtherFile(g)
 		}
-		if c.state.deleted {
-			g.Remove(c.namespace + "-a.yaml")
-		} else if !c.state.kept {
-			g.Write(c.namespace+"-a.yaml", c.state.content)
+		switch name := c.namespace + "-a.yaml"; {
+		case c.state.deleted:
+			g.Remove(name)
+		case c.state.link != "":
+			hidden := filepath.Join(g.Manifests, ".link")
+			product.Must(t, os.Symlink(c.state.link, hidden))
+			product.Must(t, os.Rename(hidden, filepath.Join(g.Manifests, name)))
+		case !c.state.kept:
+			g.Write(name, c.state.content)
+		}
+	}
+	expect("after the change", func(f fileState) fileState {
+		f.losesOther = false
+		return f
+	})
+	product.AwaitText(t, "key-dangling-link-a.yaml", func() string { return g.Output("status") })
+
+	for _, c := range cases {
+		if c.state.losesOther {
+			g.Remove(c.namespace + "-b.yaml")
 		}
 	}
 	unchanged := func(f fileState) fileState { return f }
-	expect("after the change", unchanged)
+	expect("once moved objects are deleted", unchanged)
 	g.Stop()
 	g.Start()
 	expect("after a restart", unchanged)
@@ -240,7 +269,9 @@ func TestEveryStateOfAFileWithEveryKindOfAccessControl(t *testing.T) {
 	for _, c := range cases {
 		g.Remove(c.namespace + "-a.yaml")
 	}
-	expect("once the file is deleted", func(f fileState) fileState { return fileState{deleted: true, other: f.other} })
+	expect("once the file is deleted", func(f fileState) fileState {
+		return fileState{deleted: true, other: ifElse(f.losesOther, "", f.other)}
+	})
 }
 
 func TestAMovedObjectIsServedFromItsNewFile(t *testing.T) {
