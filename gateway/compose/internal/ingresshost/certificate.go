@@ -33,26 +33,8 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, certs.User
 		ib.warnOfCatchAllSecrets()
 		return "", certs.User{}, false // No certificate is valid for every hostname.
 	}
-	// ib.entries holds the host's Ingresses, oldest first, so the first one with a matching section wins.
-	var winner tlsCandidate
-	for _, e := range ib.entries {
-		c, ok := ib.findTLSSection(e.Served)
-		if !ok {
-			continue
-		}
-		ib.ingressesWithTLS.add(e)
-		switch {
-		case winner.ingress == nil:
-			winner = c
-			ib.warnOfSecondSecret(winner)
-		case c.appliesExplicitly && c.secret() != winner.secret():
-			sectionField := c.ingress.Object.TLSFields(c.section.Index).Whole
-			ib.Problems = append(ib.Problems, c.ingress.Warning(sectionField, problem.HostConflict, fmt.Sprintf(
-				"TLS of host %q is configured by %s, the oldest that names it; use its Secret too, or remove the host here",
-				ib.Name, winner.ingress.Key())))
-		}
-	}
-	if winner.ingress == nil {
+	candidates := ib.findTLSCandidates()
+	if len(candidates) == 0 {
 		id, hasTLS := ib.borrowCertificate()
 		if id == "" || len(ib.entries) == 0 {
 			return id, certs.User{}, hasTLS
@@ -60,7 +42,8 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, certs.User
 		borrower := ib.entries[0].Served
 		return id, certs.User{Object: problem.ObjectOf(borrower.Kind, borrower.Meta), Field: borrower.Object.RulesField()}, hasTLS
 	}
-	oldest := ib.entries[0] // This is not the winner if the oldest Ingress has no section for the host.
+	winner := ib.settleTLSConflict(candidates)
+	oldest := ib.entries[0] // This is not the winner if the oldest Ingress has no usable section for the host.
 	if winner.section.Secret != "" && ib.mustKeepDefaultCertificate(oldest, winner) {
 		ib.Problems = append(ib.Problems, winner.ingress.Warning(winner.ingress.Object.TLSFields(winner.section.Index).Whole,
 			problem.HostConflict, fmt.Sprintf(
@@ -73,20 +56,6 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, certs.User
 		Object: problem.ObjectOf(winner.ingress.Kind, winner.ingress.Meta), Field: winner.ingress.Object.TLSFields(winner.section.Index).Secret,
 	}
 	return ib.certificateOf(winner), user, true
-}
-
-// Unlike a Gateway's listener, a host of an Ingress has one certificate, so it cannot offer both ECDSA and RSA.
-func (ib *ingressBuild) warnOfSecondSecret(winner tlsCandidate) {
-	for section := range winner.ingress.IngressTLS.AllTLSForHost(ib.Name) {
-		if section.Secret == "" || section.Secret == winner.section.Secret {
-			continue
-		}
-		fields := winner.ingress.Object.TLSFields
-		ib.Problems = append(ib.Problems, winner.ingress.Warning(fields(section.Index).Whole, problem.HostConflict, fmt.Sprintf(
-			"this Secret is not used for host %q, because %s lists the host first; "+
-				"remove the host here, or use a Gateway to offer both an ECDSA and an RSA certificate", ib.Name, fields(winner.section.Index).Whole)))
-		return
-	}
 }
 
 // One namespace must not replace a certificate that works for another namespace.

@@ -6,6 +6,7 @@ import (
 	"headgate/gateway/compose/internal/certs"
 	"headgate/gateway/compose/internal/urlmatch"
 	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
 )
 
 // borrowCertificate finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
@@ -34,6 +35,8 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 	if !found || len(ib.entries) == 0 {
 		return "", false
 	}
+	var secrets []snapshot.Key
+	wantsDefault := false
 	wildcardKey := wildcard.InClass(ib.key.Class)
 	for _, wildcardIngress := range ib.Inputs.IngressesByHost[wildcardKey] {
 		if wildcardIngress.Served.Meta.Namespace != ib.entries[0].Served.Meta.Namespace {
@@ -43,21 +46,16 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 		if !ok {
 			continue
 		}
-		if tlsEntry.section.Secret == "" { // A spec.tls entry without secretName asks for the default certificate.
-			if ib.stage.defaultCertificateCovers(ib.key) {
-				return "", true
-			}
-			continue
-		}
-		// Use the Secret if its certificate is valid for the host. If the Secret has been broken ever since the daemon started, there is no
-		// certificate to check. Use the Secret anyway, because the proxy may still hold a good certificate from before that start.
-		cert, err := ib.readCertificate(tlsEntry.secret())
-		brokenSinceStart := cert == nil && err != nil
-		if brokenSinceStart || ib.hasCertificateForHost(tlsEntry) {
-			return certs.ID(tlsEntry.secret()), true
+		if tlsEntry.section.Secret != "" {
+			secrets = append(secrets, tlsEntry.secret())
+		} else if wantsDefault = ib.stage.defaultCertificateCovers(ib.key); wantsDefault { // which an entry without secretName asks for
+			break
 		}
 	}
-	return "", false
+	if choice := ib.chooseMostUsable(secrets, nil); choice.Rank != certs.Absent {
+		return certs.ID(choice.Key), true
+	}
+	return "", wantsDefault
 }
 
 // All hosts are scanned, because an index of the possible borrowers would contain almost all of them anyway.

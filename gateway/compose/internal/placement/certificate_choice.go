@@ -76,6 +76,19 @@ func (g *gatewayBuild) sortBestFirst(keys []snapshot.Key) []snapshot.Key {
 	return slices.SortedStableFunc(slices.Values(keys), func(a, b snapshot.Key) int { return cmp.Compare(rank(b), rank(a)) })
 }
 
+// isSuperseded reports whether each hostname of a Secret's certificate gets a better one of the listener's certificates.
+func (g *gatewayBuild) isSuperseded(l *Listener, key snapshot.Key) bool {
+	cert, _ := g.certs.Read(key) // A broken Secret has its own problem.
+	if cert == nil || len(l.certificateSecrets) < 2 {
+		return false
+	}
+	if hasOneName := l.Host != model.AnyHost && !l.Host.Wildcard(); hasOneName {
+		best := g.certs.Choose(l.Host, l.certificateSecrets)
+		return best.Certificate != nil && best.Rank > g.certs.RankOf(cert)
+	}
+	return len(cert.Names) > 0 && len(g.describeOffered(l.certificateSecrets, cert).Names) == 0
+}
+
 // describeOffered returns one of a listener's certificates, with the hostnames for which the proxy may serve it. offered lists all the
 // listener's certificates. A hostname is left out if another of them has a better rank for it. Otherwise a client that prefers ECDSA would
 // get an expired ECDSA certificate instead of a valid RSA certificate.

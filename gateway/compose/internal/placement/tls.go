@@ -22,7 +22,11 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 		g.loadCertificate(l, key, faults)
 		if key.Namespace != claim.IssuedNamespace {
 			user := certs.User{Object: l.Owner, Field: l.Field + ".tls.certificateRefs"}
-			l.problems = append(l.problems, g.certs.ServedWarnings(user, key)...)
+			if g.isSuperseded(l, key) {
+				l.problems = append(l.problems, g.certs.ReplacementWarnings(user, key)...)
+			} else {
+				l.problems = append(l.problems, g.certs.ServedWarnings(user, key)...)
+			}
 		}
 	}
 	if len(l.usableCertificates) == 0 {
