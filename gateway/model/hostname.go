@@ -92,6 +92,14 @@ func asciiLower(s string) string {
 
 func (h HostName) Wildcard() bool { return strings.HasPrefix(string(h), "*.") }
 
+// Wider returns the next less specific hostname of Gateway API: *.example.com for a.example.com, then *.com, and then AnyHost.
+func (h HostName) Wider() HostName {
+	if _, rest, found := strings.Cut(strings.TrimPrefix(string(h), "*."), "."); found {
+		return HostName("*." + rest)
+	}
+	return AnyHost
+}
+
 func (h HostName) Covers(name string) bool {
 	switch {
 	case h == AnyHost:

@@ -235,7 +235,7 @@ func convertCookieHash(hash framework.Field, rule *framework.Rule) {
 	for attribute, value := range hash.Get("cookie.attributes").TextMap() {
 		attributes[strings.ToLower(attribute)] = value
 	}
-	framework.CheckCookieAttributes(hash, attributes["domain"], attributes["samesite"])
+	framework.CheckCookieDomain(hash, attributes["domain"])
 	if rule.SessionPersistence == nil {
 		rule.SetSession(session)
 	}

@@ -40,13 +40,10 @@ func (r *Rule) SetSession(s Session) {
 	}
 }
 
-// CheckCookieAttributes reports the attributes with which browsers sent the old session cookie in more requests than headgate's.
-func CheckCookieAttributes(at Field, domain, sameSite string) {
+// CheckCookieDomain reports a Domain, with which browsers sent the old session cookie in more requests than headgate's.
+func CheckCookieDomain(at Field, domain string) {
 	if domain != "" {
 		at.Differs("headgate's session cookie has no Domain, so each hostname gets a session of its own")
-	}
-	if strings.EqualFold(sameSite, "none") {
-		at.Differs("headgate's session cookie has SameSite=Lax, so requests from the pages of other sites lose their session")
 	}
 }
 

@@ -57,7 +57,7 @@ func (c *listenerCensus) countListeners(p *parent, delta int) {
 
 func (l *listener) widerKeys(yield func(listenerKey) bool) {
 	for name := l.host; name != model.AnyHost; {
-		if name = widerHostName(name); !yield(l.keyFor(name)) {
+		if name = name.Wider(); !yield(l.keyFor(name)) {
 			return
 		}
 	}

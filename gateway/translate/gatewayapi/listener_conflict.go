@@ -3,7 +3,6 @@ package gatewayapi
 import (
 	"cmp"
 	"fmt"
-	"strings"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -87,11 +86,4 @@ func (p *parent) dropConflicted(conflict func(*listener) *fault) {
 			l.translated = nil
 		}
 	}
-}
-
-func widerHostName(name model.HostName) model.HostName {
-	if _, rest, found := strings.Cut(strings.TrimPrefix(string(name), "*."), "."); found {
-		return model.HostName("*." + rest)
-	}
-	return model.AnyHost
 }

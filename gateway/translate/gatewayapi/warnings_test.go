@@ -113,3 +113,28 @@ func TestAConflictSaysThatItsWinnerIsBeingDeleted(t *testing.T) {
 		})
 	}
 }
+
+func TestRulesThatOverwriteEachOthersCookieGetAWarning(t *testing.T) {
+	s := newScene(t)
+	s.putGateway(webListener)
+	s.Spec("Service a/cart", "ports: [{port: 80}]")
+	rule := func(path, service, cookie string) string {
+		return "{matches: [{path: {value: " + path + "}}], backendRefs: [{name: " + service + ", port: 80}], " +
+			"sessionPersistence: {cookie: {name: " + cookie + "}}}"
+	}
+	putRoute := func(name, host string, rules ...string) {
+		s.Spec("HTTPRoute a/"+name, toEdge, "hostnames: ['"+host+"']", "rules: ["+strings.Join(rules, ", ")+"]")
+	}
+	putRoute("first", "x.example", rule("/a", "app", "pod"), rule("/b", "app", "pod"), rule("/c", "cart", "cart"))
+	putRoute("second", "y.example", rule("/d", "app", "pod"))
+	s.expect("first problems =", "second problems =")
+
+	const warned = "second problems = spec.rules[0].sessionPersistence"
+	putRoute("second", "x.example", rule("/d", "app", "pod"))
+	s.expect("first problems =", "second = ok", warned)
+	putRoute("first", "*.example", rule("/a", "app", "pod"))
+	s.expect("first problems =", warned)
+
+	putRoute("first", "x.example", rule("/a", "app", "other"), rule("/c", "cart", "other"))
+	s.expect("first problems = spec.rules[1].sessionPersistence", "second problems =")
+}

@@ -12,6 +12,7 @@ import (
 
 	"headgate/ops/echo"
 	"headgate/test/kit/httpclient"
+	"headgate/test/kit/testcert"
 )
 
 // addEchoPod adds an endpoint to a Service. The endpoint responds with its name, which the tests use as the expected result.
@@ -77,7 +78,7 @@ func TestSessionPersistence(t *testing.T) {
 	// Only the permanent cookie may have a Max-Age.
 	permanent := s.send(httpclient.Request{URL: "http://a.test/cookie"}).Header.Get("Set-Cookie")
 	short := shortSession.Header.Get("Set-Cookie")
-	if !strings.HasSuffix(permanent, "; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax") || strings.Contains(short, "Max-Age") {
+	if !strings.HasSuffix(permanent, "; Path=/; Max-Age=3600; HttpOnly") || strings.Contains(short, "Max-Age") {
 		t.Errorf("cookies: %q and %q", permanent, short)
 	}
 
@@ -140,5 +141,20 @@ func TestSessionPersistsAfterADroppedConnection(t *testing.T) {
 		if dropped.Load() == 0 {
 			t.Errorf("%s: the proxy has reused no connection", url)
 		}
+	}
+}
+
+// A browser sends a form of another site without the cookie, unless that has SameSite=None. The response would then start a new session.
+func TestASessionCookieComesWithRequestsOfOtherSites(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.applyTLSSecret("site", testcert.Issue(nil, "site", "a.test"))
+	s.applyGateway("{name: https, protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: site}]}}")
+	s.startEchoBackends("web")
+	s.apply("route", `{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}],
+ rules: [{backendRefs: [{name: web, port: 80}], sessionPersistence: {type: Cookie}}]}}`)
+	line := s.awaitResponse(httpclient.Request{URL: "https://a.test/"}, "web").Header.Get("Set-Cookie")
+	if cookie, err := http.ParseSetCookie(line); err != nil || cookie.SameSite != http.SameSiteNoneMode || !cookie.Secure || !cookie.HttpOnly {
+		t.Errorf("the cookie is %q (%v)", line, err)
 	}
 }

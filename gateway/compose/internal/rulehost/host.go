@@ -29,6 +29,7 @@ type Part struct {
 	// withdrawnRouteCount counts the routes that are served although the user has deleted them. That happens if the same edit has also made
 	// the object invalid, so that its last good version stays in service.
 	withdrawnRouteCount int
+	stickyRules         []stickyRule
 	removed             bool // set once the part has left its host; reorder then drops its routes
 }
 
@@ -64,6 +65,7 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 	collection.PutOrDelete(st.Outputs, name, newOutput)
 	for _, part := range st.partsByObject[name] {
 		st.Hosts[part.host].remove(part)
+		st.cookies.remove(part)
 		hostsToMerge[part.host] = struct{}{}
 	}
 	for _, part := range parts {
@@ -71,6 +73,7 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 			st.Hosts[part.host] = &Host{Parts: map[versions.ObjectName]*Part{}}
 		}
 		st.Hosts[part.host].add(part)
+		st.cookies.add(part)
 		hostsToMerge[part.host] = struct{}{}
 	}
 	st.partsByObject[name] = parts
@@ -111,6 +114,7 @@ func (b *ruleBuilder) buildPart(
 	object versions.ObjectName, host model.HostKey, entry *core.Entry, paths []claim.Path,
 ) (part *Part, perHost bool) {
 	part = &Part{object: object, host: host, Version: entry.Served, routes: make([]rankedRoute, 0, len(paths))}
+	part.stickyRules = findStickyRules(entry.Served, paths)
 	for len(paths) > 0 {
 		variantCount := 1
 		for variantCount < len(paths) && paths[variantCount].Variant.ContinuesRule() {

@@ -20,6 +20,7 @@ type Stage struct {
 	Hosts         map[model.HostKey]*Host
 	partsByObject map[versions.ObjectName][]*Part
 	Outputs       map[versions.ObjectName]*routing.Output
+	cookies       cookieUsers
 }
 
 // New returns the stage as it is before the first build.
@@ -42,6 +43,7 @@ func (st *Stage) Build(backends routing.BackendCache) iter.Seq[model.HostKey] {
 	for key := range toMerge {
 		st.mergeParts(key)
 	}
+	st.warnOfSharedCookies()
 	collection.Reset(&st.Inputs.DirtyRoutes)
 	return maps.Keys(toMerge)
 }

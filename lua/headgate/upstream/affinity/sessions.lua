@@ -127,8 +127,10 @@ function _M.new(deps)
             cookies = { cookies }
         end
         local max_age = settings.permanent and "; Max-Age=" .. math.ceil(settings.lifetimeMs / 1000) or ""
-        local secure = scheme == "https" and "; Secure" or ""
-        cookies[#cookies + 1] = settings.name .. "=" .. token .. "; Path=/" .. max_age .. secure .. "; HttpOnly; SameSite=Lax"
+        -- A request without the cookie would replace the session, so a form of another site must bring it too. The cookie grants nothing.
+        -- Over plain HTTP, browsers refuse a cookie with SameSite=None.
+        local cross_site = scheme == "https" and "; Secure; SameSite=None" or ""
+        cookies[#cookies + 1] = settings.name .. "=" .. token .. "; Path=/" .. max_age .. "; HttpOnly" .. cross_site
         ngx.header["Set-Cookie"] = cookies
     end
 

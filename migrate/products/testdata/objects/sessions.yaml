@@ -43,7 +43,6 @@
 #= IngressRoute shop/a: is alike
 #= HTTPRoute shop/a: "absoluteTimeout":"1h","cookie":{"lifetimeType":"Permanent","name":"pod"}
 #= IngressRoute shop/b: has no Domain
-#= IngressRoute shop/b: SameSite=Lax
 {apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: a},
  spec: {routes: [{match: 'Host("a.test")', services: [{name: app, port: 80, sticky: {cookie: {name: pod, maxAge: 3600, secure: true, sameSite: strict}}}]}]}}
 ---
