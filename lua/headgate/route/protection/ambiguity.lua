@@ -29,7 +29,7 @@ local CANNOT_EXAMINE_REASON = "the path can be interpreted in too many ways, or 
     .. "and other paths of the host have checks that this route lacks"
 
 --- The result has the host's distinct sets of checks as its keys, and is NONE if no route has a check.
-local function get_check_sets(host)
+local function get_check_sets(host, left_out_route)
     if not host.check_sets then
         local sets = {}
         -- An entry is one of three things: a Gateway API rule with several routes (variants), such a rule with one route, or a route of an
@@ -38,7 +38,7 @@ local function get_check_sets(host)
             local routes = entry.variants or { entry.route or entry }
             for _, route in ipairs(routes) do
                 local set = checks.of(route)
-                if next(set) then
+                if next(set) and route ~= left_out_route then
                     sets[set] = true
                 end
             end
@@ -46,6 +46,11 @@ local function get_check_sets(host)
         host.check_sets = next(sets) and sets or NONE
     end
     return host.check_sets
+end
+
+local function is_of_other_namespace(route, other_route)
+    local namespace, other_namespace = loose.owner_of(route), loose.owner_of(other_route)
+    return namespace and other_namespace and namespace ~= other_namespace
 end
 
 local function is_ingress_redirect(rule)
@@ -74,19 +79,48 @@ function _M.new(deps)
     local find_loose_matches = deps.loose and loose.new(router, deps.loose)
     local self = {}
 
+    --- Return the route of a wildcard host that answers 404 for all paths, or false. Within its namespace, such a route is a way to admit
+    -- only the listed paths. For other namespaces it is merely the page for unknown URLs, and so no check.
+    local function catch_all_of(host)
+        if host.catch_all == nil then
+            local rule
+            if host.name == "" or host.name:sub(1, 1) == "*" then
+                rule = host.listener and host[host.root or 0] or not host.listener and router:rule(host, UNLISTED_PATH)
+            end
+            local route = rule and not rule.meets_conditions and rule.route
+            host.catch_all = route and checks.is_not_found(checks.of(route)) and route or false
+        end
+        return host.catch_all
+    end
+
+    local function is_foreign_catch_all(route, host, serving_route)
+        if checks.is_not_found(checks.of(route)) and is_of_other_namespace(route, serving_route) then
+            for _, candidate_host in ipairs((router:chain(host))) do
+                if catch_all_of(candidate_host) == route then
+                    return true
+                end
+            end
+        end
+        return false
+    end
+
     local function has_stricter_path(host, route)
         if host.single_route == route and not route.closings then
             return false
         end
         -- Shortcut: an earlier call has found that the host has no checks. That is enough only for an Ingress host. A Gateway API host,
         -- which has a `listener`, can pass requests on to other hosts, and those may have checks.
-        if host.check_sets == NONE and not host.listener then
+        if host.check_sets == NONE and not host.listener and not host.catch_all then
             return false
         end
         local passed_checks = checks.of(route)
         local chain, load_failed = router:chain(host)
         for _, candidate_host in ipairs(chain) do
-            for required_checks in pairs(get_check_sets(candidate_host)) do
+            local catch_all = catch_all_of(candidate_host)
+            if catch_all and not is_of_other_namespace(catch_all, route) and not checks.includes(passed_checks, checks.of(catch_all)) then
+                return true
+            end
+            for required_checks in pairs(get_check_sets(candidate_host, catch_all)) do
                 if checks.has_deny_rules(required_checks) or not checks.includes(passed_checks, required_checks) then
                     return true
                 end
@@ -139,6 +173,8 @@ function _M.new(deps)
                 has_open_route = has_open_route or route.unavailable ~= true
             elseif route.unavailable == true then
                 closed_route = route
+            elseif is_foreign_catch_all(route, reading.host, r.route) then
+                has_open_route = true
             elseif is_other_rule and not checks.includes(passed_checks, required_checks, reading.loose == SAME_SERVICE) then
                 return route
             else

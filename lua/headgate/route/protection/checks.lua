@@ -130,7 +130,8 @@ function _M.build(route)
     if (filters.redirect or NONE).hidesChecks then
         descriptions[#descriptions + 1] = "hidden by app-root"
     end
-    if BLOCKING_STATUSES[(filters.respond or NONE).status] then
+    local status = (filters.respond or NONE).status
+    if BLOCKING_STATUSES[status] then
         descriptions[#descriptions + 1] = BLOCKED
     end
     if #descriptions == 0 then
@@ -141,6 +142,10 @@ function _M.build(route)
         set[check] = true
     end
     local sharing_key = concat(descriptions, "\n")
+    if set[BLOCKED] then
+        set[BLOCKED] = status
+        sharing_key = sharing_key .. "\n" .. status
+    end
     set = shared_sets[sharing_key] or set
     shared_sets[sharing_key] = set
     return set
@@ -160,7 +165,11 @@ function _M.has_deny_rules(set)
 end
 
 function _M.is_blocked(set)
-    return set[BLOCKED] == true
+    return set[BLOCKED] ~= nil
+end
+
+function _M.is_not_found(set)
+    return set[BLOCKED] == 404
 end
 
 -- These filters restrict how a client may use a path, but not who may use it.

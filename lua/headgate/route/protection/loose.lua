@@ -101,6 +101,8 @@ local function owner_of(route)
     return series_label.owner_of(route.label or series_label.label("", route.source))
 end
 
+_M.owner_of = owner_of
+
 local function add_services_of_canaries(route, services)
     local canaries = route.steps and route.steps.canary
     for _, canary in ipairs(canaries and canaries.list or NONE) do
