@@ -26,6 +26,11 @@ local function set_header(name, value)
     ngx.header[name] = value
 end
 
+--- @treturn string|table|nil a list if the header has several lines
+function _M.get(name)
+    return ngx.header[name]
+end
+
 --- A nil value removes all lines of the header.
 function _M.set(name, value)
     write(set_header, name, value)

@@ -103,7 +103,7 @@ describe("a login", function()
             host = "shop.test", request_method = "GET", request_uri = path, http_cookie = header,
             binary_remote_addr = "\127\0\0\1",
         }, { __index = variables })
-        local r = { path = path, sent_cookies = header, stamp = 1, response = { set = noop } }
+        local r = { path = path, sent_cookies = header, stamp = 1, response = { get = noop, set = noop } }
         function r.get(name) return all[name] end
         function r.scheme() return "https" end
         function r.authority() return "shop.test" end

@@ -14,6 +14,7 @@ local credentials = require "headgate.pdk.credentials"
 local grpc_protocol = require "headgate.filter.forwardauth.ext_authz_grpc"
 local headers = require "headgate.pdk.headers"
 local http_protocol = require "headgate.filter.forwardauth.ext_authz_http"
+local private_response = require "headgate.pdk.private_response"
 local http = require "headgate.pdk.http"
 local target = require "headgate.pdk.target"
 
@@ -203,6 +204,9 @@ function _M.new(pdk)
         for _, edit in ipairs(result.response_edits) do
             if is_allowed_edit(edit) then
                 saved_response_edits[#saved_response_edits + 1] = edit
+                if edit[2]:lower() == "set-cookie" then
+                    private_response.mark(r)
+                end
             end
         end
         if not result.allowed then

@@ -6,6 +6,7 @@
 -- "satisfy: any", with which one success is enough.
 local auth_url = require "headgate.filter.forwardauth.auth_url"
 local credentials = require "headgate.pdk.credentials"
+local private_response = require "headgate.pdk.private_response"
 
 local _M = {
     -- This filter shares its settings with the basicauth filter. It runs only if their field `external` is set.
@@ -143,6 +144,7 @@ function _M.new(pdk)
         end
         if conf.external.alwaysCookie or ngx.status < 400 then
             r.response.add("Set-Cookie", cookies)
+            private_response.mark(r)
         end
     end
 

@@ -4,6 +4,7 @@ local auth_reason = require "headgate.pdk.auth_reason"
 local auth_url = require "headgate.filter.forwardauth.auth_url"
 local credentials = require "headgate.pdk.credentials"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
+local private_response = require "headgate.pdk.private_response"
 local rejection_header_edits = require("headgate.filter.forwardauth.ext_authz").rejection_header_edits
 
 local _M = { title = "a credential for the authentication server" }
@@ -99,10 +100,19 @@ function _M.new(pdk)
 
     function hooks.header(conf, r)
         local result = r.external and r.external[conf]
-        if result and result.header_edits then
+        if not result then
+            return
+        end
+        -- The server may have spent the old cookie's refresh token, so the new cookie must arrive with any status. A 401 renews nothing,
+        -- and a cookie that it deletes may be the one that a parallel request has just renewed.
+        local passes_cookies = result.cookies and (result.header_edits or result.status ~= 401 or ngx.status < 400)
+        if result.header_edits then
             r.response.edit(result.header_edits)
-        elseif result and result.cookies and ngx.status < 400 then
+        elseif passes_cookies then
             r.response.add("Set-Cookie", result.cookies)
+        end
+        if passes_cookies then
+            private_response.mark(r)
         end
     end
 

@@ -7,6 +7,7 @@
 -- Each refresh produces a new version of the session, with the same session.id.
 --
 -- A version is valid until the time session.late. The host that has created it starts the refresh a little earlier, at session.due.
+local private_response = require "headgate.pdk.private_response"
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 
@@ -138,8 +139,7 @@ function _M.new(deps)
         local cookie_value = changed and sessions.seal(conf, r, session)
         if cookie_value then
             sessions.send(conf, r, session, cookie_value)
-            -- No shared cache may store the cookie, whatever the backend or the route says.
-            r:after_filters(function() r.response.add("Cache-Control", "private") end)
+            private_response.mark(r)
         end
         return session
     end
