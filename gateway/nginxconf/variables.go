@@ -28,7 +28,7 @@ func (c conf) declareVariables(w *writer) {
 	c.declareHostVariable(w)
 	// These maps compute request headers:
 	//   - $hg_id is the generated request ID.
-	//   - $headgate_upgrade forwards Upgrade only over HTTP/1.1, and never for h2c, which would let a client bypass routing.
+	//   - $headgate_upgrade forwards Upgrade only over HTTP/1.1, and never for h2c or TLS, which would let a client bypass routing.
 	//   - $hg_loop is the next CDN-Loop header, and is empty once the request has passed through headgate five times.
 	w.lines(
 		`map "" $hg_id { default $request_id; }`,
@@ -39,9 +39,9 @@ func (c conf) declareVariables(w *writer) {
 			`$headgate_secure$headgate_login_protocol`+
 			`$http2$sent_http_content_length$upstream_response_length$upstream_http_content_length"; }`,
 		``,
-		`# HTTP/2 in the clear is no protocol to upgrade to (RFC 9113 section 3.1): behind such a tunnel, a`,
-		`# client would choose paths and hosts of the peer that no router has seen.`,
-		`map $http_upgrade $headgate_upgrade { default $headgate_upgrade_of_1; "" ""; "~*(?:^|[\s,])h2c(?:[\s,/;]|$)" ""; }`,
+		`# These offers carry HTTP itself: behind such a tunnel, a client would choose paths and hosts of the`,
+		`# peer that no router has seen.`,
+		`map $http_upgrade $headgate_upgrade { default $headgate_upgrade_of_1; "" ""; "~*(?:^|[\s,])(?:h2c?|HTTP|TLS)(?:[\s,/;]|$)" ""; }`,
 		`# HTTP/2 has no Upgrade (RFC 9113 section 8.2.2): after a 101, nginx 1.22 takes the stream for a`,
 		`# connection of its own, and it hangs.`,
 		`map $server_protocol $headgate_upgrade_of_1 { default ""; HTTP/1.1 $http_upgrade; }`,

@@ -42,7 +42,7 @@ function _M.new(deps)
     end
 
     local function asks_for_stream()
-        return (get("http_upgrade") or "") ~= "" or (get("http_accept") or ""):lower():find("text/event-stream", 1, true) ~= nil
+        return (get("headgate_upgrade") or "") ~= "" or (get("http_accept") or ""):lower():find("text/event-stream", 1, true) ~= nil
     end
 
     --- Once a class has MAX_GROUPS groups, all further routes share one overflow group for each reason.

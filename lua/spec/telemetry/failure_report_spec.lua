@@ -40,7 +40,7 @@ describe("the report of failures", function()
         local function streams(variables)
             return reported_groups(variables, function(add) add(502, "connection-refused") end)[1].streams
         end
-        assert.equal(1, streams({ http_upgrade = "websocket" }))
+        assert.equal(1, streams({ headgate_upgrade = "websocket" }))
         assert.equal(1, streams({ http_accept = "text/event-stream" }))
         assert.equal(1, streams({ http_accept = "application/json, Text/Event-Stream;q=0.9" }))
         assert.is_nil(streams({ http_accept = "text/html" }))

@@ -139,6 +139,8 @@ func forwardingDuties() []duty {
 				header: lines("Connection: Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAMAAABk"), response: ok(),
 				atPod: lines("Upgrade:", "Connection:"),
 			}),
+		mustOverHTTP1("2817 3.1 an offer to upgrade to TLS is not passed on",
+			exchange{header: lines("Connection: Upgrade", "Upgrade: TLS/1.2"), response: ok(), atPod: lines("Upgrade:", "Connection:")}),
 		must("9113 8.2.3 cookies arrive in one field", // Go's HTTP/2 client sends a field for each cookie.
 			exchange{header: lines("Cookie: a=1; b=2"), response: ok(), atPod: lines("Cookie: a=1; b=2")}),
 	}

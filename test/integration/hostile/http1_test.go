@@ -501,6 +501,9 @@ func upgradeCases() []rawRequestCase {
 	return []rawRequestCase{
 		// An h2c upgrade must be ignored. It would open an HTTP/2 tunnel to the backend, in which requests bypass the gateway's routing.
 		newCase("h2c", "h2c", "Upgrade, HTTP2-Settings", servedWithoutUpgrade, "HTTP2-Settings: AAMAAABkAARAAAAAAAIAAAAA"),
+		newCase("TLS", "TLS/1.2", "Upgrade", servedWithoutUpgrade),
+		newCase("TLS in a list", "websocket, tls/1.3, HTTP/1.1", "Upgrade", servedWithoutUpgrade),
+		newCase("HTTP itself", "HTTP/2.0", "Upgrade", servedWithoutUpgrade),
 		newCase("h2c in other letters", "H2C", "Upgrade", servedWithoutUpgrade),
 		newCase("h2c in a list", "websocket, h2c", "Upgrade", servedWithoutUpgrade),
 		newCase("h2c and another line", "h2c", "Upgrade", servedWithoutUpgrade, "Upgrade: websocket"),

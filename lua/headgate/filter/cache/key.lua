@@ -46,13 +46,14 @@ local RANGE = 5 -- bypasses the cache if the request also has a header of the cl
 local CONDITION = 6 -- such as If-None-Match
 local UNCACHEABLE = 7 -- always bypasses the cache
 local CLUSTER_SELECTOR = 8 -- bypasses the cache if a tester uses it to send the request to a particular Kubernetes cluster
+local UPGRADE = 9 -- bypasses the cache, unless the gateway drops the offer
 local CLASSES = {
     origin = ALWAYS_IN_KEY, cookie = COOKIE, range = RANGE, [":authority"] = ORDINARY,
     ["if-none-match"] = CONDITION, ["if-modified-since"] = CONDITION,
-    ["headgate-cluster"] = CLUSTER_SELECTOR,
+    ["headgate-cluster"] = CLUSTER_SELECTOR, upgrade = UPGRADE,
 }
 for name in pairs(set_of [[
-    if-match if-unmodified-since upgrade x-http-method x-http-method-override x-method-override
+    if-match if-unmodified-since x-http-method x-http-method-override x-method-override
     x-original-url x-rewrite-url
 ]]) do
     CLASSES[name] = UNCACHEABLE
@@ -258,6 +259,10 @@ function _M.new(pdk, crc32)
             local belongs_in_key = is_key_header or class ~= ORDINARY
             if class == UNCACHEABLE then
                 return false
+            elseif class == UPGRADE then
+                if get("headgate_upgrade") ~= "" then
+                    return false
+                end
             elseif class == CLUSTER_SELECTOR then
                 -- A tester can send a request to a particular cluster with the header Headgate-Cluster. Such a request must not share
                 -- responses with normal requests. If the header selects no cluster and is not in keyHeaders, it is ignored.
