@@ -5,6 +5,7 @@
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 
+local client_has_left = require("headgate.ffi.proxied_requests").client_has_left
 local new_array = require "headgate.ffi.array"
 require "headgate.ffi.layout"
 
@@ -43,8 +44,9 @@ end
 --- The result must be dropped when the request ends.
 function _M.of(request)
     -- `peer` is nginx's state of the backend connection. The connection may be reused, so remember its byte count so far.
-    local peer = ffi.cast(REQUEST, request).upstream.peer
-    return setmetatable({ peer = peer, initial_bytes = received_bytes(peer) or 0 }, mt)
+    request = ffi.cast(REQUEST, request)
+    local peer = request.upstream.peer
+    return setmetatable({ peer = peer, client = request.connection, initial_bytes = received_bytes(peer) or 0 }, mt)
 end
 
 --- Call this in the header filter.
@@ -56,6 +58,12 @@ end
 function _M:bytes()
     local total = received_bytes(self.peer)
     return total and total - self.initial_bytes
+end
+
+--- @treturn number|nil the bytes that nginx has written to the client's connection or stream; nil once the client has left
+function _M:sent_to_client()
+    local bytes = not client_has_left(self.client) and tonumber(self.client.sent) or nil
+    return bytes
 end
 
 --- Reset a connection, which must still be open. On Linux, connect() with an all-zero address resets a TCP socket.

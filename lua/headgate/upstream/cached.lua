@@ -7,9 +7,6 @@
 --
 -- nginx can also serve a stale entry and refresh it meanwhile. This "background update" is a subrequest of the client's request, and the
 -- balancer calls claim() for it too. It has no log phase, and ends before the client's request.
---
--- The module also watches "downloads". A download is a backend's response that nginx is writing into the cache.
-local download = require "headgate.ffi.download"
 local cache_entry = require "headgate.ffi.cache_entry"
 local ffi = require "ffi"
 local layout_matches = require("headgate.ffi.layout").fits
@@ -18,7 +15,6 @@ local native = require "headgate.ffi.native"
 
 local _M = {}
 
-local WATCH_SECONDS = 0.2
 local NO_RESPONSE_STATUS = 0
 
 --- @tparam table deps
@@ -30,18 +26,19 @@ local NO_RESPONSE_STATUS = 0
 --   tries     holds each request's backend policy (timeouts, retries and TLS); see policy/tries.lua
 --   space     the size of the cache in bytes
 --   free      function() returns how many bytes may still be written to the cache's disk
---   later     starts a timer; see shared/timers.lua
+--   small_bytes  the size of the responses that may still be stored once only the disk's reserve is free
+--   downloads bounds the responses of unknown length; see downloads.lua
 -- @treturn table Its functions take `lookup`, the cache filter's state for one request. The filter sets two fields that are read here:
 --   cache_only  true if the request may only be served from the cache, and must not reach a backend
 --   conf        the filter's settings for the route, which include the callback on_background_update
 function _M.new(deps)
     local ngx, handover, current_request_id = deps.ngx, deps.handover, deps.handover.place
     local lookups = {} -- by the ID of the client's request
-    local downloads = {}
-    local timer_pending = false
     local self = {
         space = deps.space,
+        small_bytes = deps.small_bytes,
         free = deps.free,
+        watch = deps.downloads.watch,
         stored_at = cache_entry.stored_at,
         keep = cache_entry.keep,
         stream = cache_entry.stream,
@@ -130,42 +127,9 @@ function _M.new(deps)
         end
     end
 
-    local function check_downloads(premature)
-        for lookup, watched in pairs(downloads) do
-            local bytes = watched.download:bytes()
-            if not bytes then
-                downloads[lookup] = nil
-            elseif not watched.allows(lookup, bytes) then
-                downloads[lookup] = nil
-                watched.download:abort()
-            end
-        end
-        timer_pending = false
-        if not premature and next(downloads) then
-            timer_pending = deps.later(WATCH_SECONDS, check_downloads)
-        end
-    end
-
-    --- Watch the download of the current response, and abort it when allows(lookup, bytes so far) returns false.
-    -- Call this in the header filter.
-    -- @treturn boolean false if the download cannot be watched
-    function self.watch(lookup, allows)
-        if not timer_pending then
-            timer_pending = deps.later(WATCH_SECONDS, check_downloads)
-        end
-        if not timer_pending then
-            downloads[lookup] = nil
-            return false
-        end
-        downloads[lookup] = { download = download.current(), allows = allows }
-        return true
-    end
-
     function self.finish(lookup)
         lookups[current_request_id()] = nil
-        if downloads[lookup] then -- assigning nil to a missing key would add the key, and rehash the table
-            downloads[lookup] = nil
-        end
+        deps.downloads.forget(lookup)
         if lookup.update_request_id then
             deps.tries.stop_sharing_policy(lookup.update_request_id)
         end

@@ -157,7 +157,7 @@ describe("store", function()
             ngx = { status = 200, header = {}, time = os.time }, now = os.time,
             get = function(name) return variables[name] end,
             cache = {
-                space = 4 * GIB,
+                space = 4 * GIB, small_bytes = MIB,
                 free = function() return disk.free_above_reserve, disk.free end,
                 watch = function() return true end,
                 keep = function() stored = true end,

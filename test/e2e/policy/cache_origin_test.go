@@ -31,7 +31,7 @@ import (
 type cacheOrigin struct {
 	*httptest.Server
 	serial   atomic.Int64
-	live     atomic.Int64 // the number of open "live" responses
+	live     atomic.Int64 // the number of open "live" and "endless" responses
 	failures sync.Map     // maps a path to an error status, or to hangUp
 }
 
@@ -51,6 +51,8 @@ func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/verify" { // acts as an authentication server that returns no user name
 		if r.Header.Get("X-Badge") == "" {
 			w.WriteHeader(http.StatusUnauthorized)
+		} else if r.Header.Get("X-Badge") == "renewing" {
+			w.Header().Set("Set-Cookie", fmt.Sprint("session=", o.serial.Add(1)))
 		}
 		return
 	}
@@ -94,8 +96,12 @@ func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		time.Sleep(500 * time.Millisecond) // the cache measures its downloads every 200 ms
 	}
 	endless := query.Has("endless") && r.Method == http.MethodGet
+	if endless {
+		o.live.Add(1)
+		defer o.live.Add(-1)
+	}
 	for endless && err == nil {
-		time.Sleep(time.Millisecond) // limits the rate, because the test client buffers the whole body
+		time.Sleep(time.Millisecond) // limits the rate, and so the size of nginx's file
 		_, err = io.WriteString(w, body)
 	}
 }

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"encoding/base64"
-	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
 	"net/url"
@@ -24,7 +22,7 @@ import (
 )
 
 // The cache is small, so that tests can reach its limits. With 16 MiB, a cacheable response may have 64 KiB, and a response of unknown
-// length is aborted after 1 MiB.
+// length is aborted after 1 MiB, unless a client is reading it.
 const (
 	cacheSpace    = 16 << 20
 	cacheSettings = "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, cacheSpace: 16MiB}"
@@ -174,6 +172,9 @@ func TestCache(t *testing.T) {
 	t.Run("lifetimes", s.testLifetimes)
 	t.Run("what is not stored", s.testUncacheableResponses)
 	t.Run("downloads", s.testDownloadsWithoutALengthComplete)
+	t.Run("large downloads", s.testALargeDownloadLastsAsLongAsItsClient)
+	t.Run("offers to upgrade", s.testADroppedUpgradeUsesTheCache)
+	t.Run("renewed logins", s.testARenewedLoginIsNotCached)
 	t.Run("a 304 that forbids storing", s.testRevalidationCanForbidStoring)
 	t.Run("streams", s.testStreamsAreNotBuffered)
 	t.Run("signed links", s.testSignedURLsBypassCache)
@@ -186,6 +187,7 @@ func TestCache(t *testing.T) {
 	t.Run("rules", s.testHTTPRouteRules)
 	t.Run("disk", s.testDiskSpacePerNamespace)
 	t.Run("a new master", s.testSurvivesNginxMasterCrash)
+	t.Run("no cache any more", s.testFilesGoWithTheLastCache)
 }
 
 // The policy in cached-shop.yaml adds Accept-Language to the cache key, and ignores the analytics and theme cookies. Raising its version
@@ -543,12 +545,6 @@ func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 	for i := range 3 * cacheSpace / 2 / greedyBodySize { // 1.5 times the whole cache space
 		greedy.expectCacheStatus("MISS", fmt.Sprintf("/%d?size=%d", i, greedyBodySize))
 	}
-	// The proxy aborts an endless response before it fills the disk, and remembers that its URL is not cacheable.
-	const endless = "/?endless&chunked&size=10000"
-	if got := greedy.send(get(greedy.base + endless)); !errors.Is(got.Err, io.ErrUnexpectedEOF) {
-		t.Errorf("an endless response: %v after %d bytes", got.Err, len(got.Body))
-	}
-	greedy.withMethod(http.MethodHead).expectCacheStatus("BYPASS", endless)
 	product.Eventually(t, func() error {
 		var used int64
 		s.walkCache(t, func(_ string, info fs.FileInfo) {

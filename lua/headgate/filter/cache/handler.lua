@@ -90,7 +90,7 @@ function _M.new(pdk)
     local function on_background_update(cache_state)
         local cache_status = get("upstream_cache_status")
         if IS_SERVED_FROM_CACHE[cache_status] == false then -- only false means that the backend has responded; nil means no cache status
-            response_store.on_response(cache_state, cache_status)
+            response_store.on_response(cache_state, cache_status, true)
         end
     end
 

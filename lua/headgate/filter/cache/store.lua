@@ -18,11 +18,9 @@ local INVALIDATING_ERRORS = { [401] = true, [403] = true, [404] = true, [410] = 
 local BYPASS_SECONDS = 60
 local BAN_SECONDS = 86400
 local MIB = 1024 * 1024
--- The last 5 % of the disk are a reserve. Once only the reserve is free, responses above this size are not stored.
-local SMALL_RESPONSE_BYTES = MIB
 -- With less free disk space than this, nothing is stored, because nginx closes the client's connection if a write fails.
 local MIN_FREE_BYTES = 64 * MIB
--- A response without a length is aborted if it outgrows the cache. So it is stored only if its media type matches one of these patterns,
+-- A response without a length may be aborted to save the disk. So it is stored only if its media type matches one of these patterns,
 -- which stand for pages, scripts, styles, images, fonts, JSON, XML and plain text. Those are rarely large.
 local SMALL_TYPES = {
     "^text/html$", "^text/plain$", "^text/css$", "[/-]javascript$", "/ecmascript$", "^image/", "[/+]json$", "[/+]xml$",
@@ -58,10 +56,7 @@ end
 --   error_page_statuses: the set of statuses that the route replaces with error pages
 function _M.new(deps)
     local ngx, get, dict, cache = deps.ngx, deps.get, deps.dict, deps.cache
-    -- A response of known length may take a quarter of a zone. A download of unknown length is aborted at four times a zone's size.
-    local zone_bytes = cache.space / ZONE_COUNT
-    local max_entry_bytes = zone_bytes / 4
-    local max_download_bytes = zone_bytes * 4
+    local max_entry_bytes = cache.space / ZONE_COUNT / 4 -- a response of known length may take a quarter of a zone
     local bypassed_variants = memory.new(deps.now)
     local self = {}
 
@@ -86,20 +81,16 @@ function _M.new(deps)
         return use_cache, generation
     end
 
-    local function check_download_size(lookup, bytes)
-        if bytes <= max_download_bytes then
-            if bytes <= SMALL_RESPONSE_BYTES or cache.free() > 0 then
-                return true
-            end
+    local function ban_download(lookup, abort_reason)
+        if not lookup.is_banned then
+            lookup.is_banned = true
+            -- Writing the ban also overwrites the URL's generation. Start a new one from the time, as invalidate() does.
+            dict:set(lookup.url, floor(ngx.now() * 1000), NO_EXPIRY, ngx.time() + BAN_SECONDS)
         end
-        -- Writing the ban also overwrites the URL's generation. Start a new one from the time, as invalidate() does for a missing counter.
-        local new_generation = floor(ngx.now() * 1000)
-        local banned_until = ngx.time() + BAN_SECONDS
-        dict:set(lookup.url, new_generation, NO_EXPIRY, banned_until)
-        ngx.log(ngx.ERR, "an answer without a length has outgrown the cache of policy ",
-            lookup.conf.policy, " and was aborted; its URL is not cached for a day; have the application ",
-            "send Content-Length or Cache-Control: no-store")
-        return false
+        if abort_reason then
+            ngx.log(ngx.ERR, "an answer without a length has outgrown the cache of policy ", lookup.conf.policy, " and was aborted: ",
+                abort_reason, "; its URL is not cached for a day; have the application send Content-Length or Cache-Control: no-store")
+        end
     end
 
     --- Return all values of a response header, joined by commas. It combines two sources, because each can be incomplete:
@@ -134,7 +125,7 @@ function _M.new(deps)
         if free_bytes < MIN_FREE_BYTES then
             return false
         elseif length then
-            local disk_has_room = length <= SMALL_RESPONSE_BYTES or above_reserve > length
+            local disk_has_room = length <= cache.small_bytes or above_reserve > length
             return length <= max_entry_bytes and disk_has_room
         end
         local content_type, disposition = get("upstream_http_content_type") or "", get("upstream_http_content_disposition") or ""
@@ -159,7 +150,8 @@ function _M.new(deps)
 
     --- Call this in the header filter.
     -- @tparam string|nil cache_status $upstream_cache_status; nil if the request bypassed the cache
-    function self.on_response(lookup, cache_status)
+    -- @tparam boolean|nil is_background_update true if the response goes to no client
+    function self.on_response(lookup, cache_status, is_background_update)
         local revalidated = cache_status == "REVALIDATED"
         local newer_control = revalidated and cache.revalidation_control(lookup)
         if newer_control and freshness.forbids_storing(newer_control) then
@@ -204,7 +196,8 @@ function _M.new(deps)
         end
         local size_is_known = length or revalidated
         if not size_is_known then
-            local is_watched = cache.watch(lookup, check_download_size)
+            local has_client = not is_background_update and not response.is_head_request and ngx.status ~= NOT_MODIFIED
+            local is_watched = cache.watch(lookup, has_client, ban_download)
             if not is_watched then
                 return -- nothing would stop this response from filling the disk
             end

@@ -20,6 +20,8 @@ local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
 local core = require "headgate.init.parts.core"
 local cut_uploads = require "headgate.upstream.cut_uploads"
+local download = require "headgate.ffi.download"
+local downloads = require "headgate.upstream.downloads"
 local filter_counters = require "headgate.telemetry.filter_counters"
 local hang_detector = require "headgate.upstream.hang_detector"
 local hmac = require "headgate.ffi.hmac"
@@ -130,10 +132,18 @@ local policy_tries = tries.new({
     closed = connection.closed,
 })
 
+local function free_cache_disk()
+    return bodies.free(config.cache_folder)
+end
+
+local SMALL_RESPONSE_BYTES = 1024 * 1024
 local response_cache = config.cache_folder and cache.new({
     ngx = ngx, get = get_variable, set = variables.set, handover = handover, peers = peer_registry,
-    tries = policy_tries, space = config.cache_space, later = start_timer,
-    free = function() return bodies.free(config.cache_folder) end,
+    tries = policy_tries, space = config.cache_space, small_bytes = SMALL_RESPONSE_BYTES, free = free_cache_disk,
+    downloads = downloads.new({
+        current = download.current, small_bytes = SMALL_RESPONSE_BYTES, large_bytes = config.cache_space / 16, free = free_cache_disk,
+        counters = counters, later = start_timer, sleep = ngx.sleep, now = monotonic_now,
+    }),
 })
 
 local spare_try_detector = spare_try.new({

@@ -2,6 +2,7 @@
 local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
 local expired_files = require "headgate.shared.expired_files"
+local glob = require "headgate.ffi.glob"
 local logout = require "headgate.filter.authenticate.oidc.logout"
 local quota_files = require "headgate.shared.quota_files"
 local saved_bindings = require "headgate.shared.saved_bindings"
@@ -28,10 +29,29 @@ for i, files in ipairs({ core.quota_files, logout_files, binding_files }) do
     sweeps[i] = expired_files.new(files, { dict = shared.headgate_peers, now = core.now, wall_clock = ngx.now, yield = core.yield })
 end
 
+--- Without a cache in nginx.conf, nginx removes none of its files. A later cache cannot reach them, because it starts with new keys.
+local function remove_unused_cache()
+    local is_for_explain = config.listeners == 0 -- that nginx never has a cache
+    if config.cache_folder or is_for_explain then
+        return
+    end
+    for _, folder in ipairs(glob(config.saved_folder .. "/cache[0-9][0-9]")) do
+        for _, path in ipairs(glob(folder .. "/*")) do
+            if ngx.worker.exiting() then -- the next nginx.conf may have a cache again
+                return
+            end
+            os.remove(path)
+            core.yield()
+        end
+    end
+end
+
 return {
     bindings = bindings,
     catch_up = logouts.catch_up,
+    remove_unused_cache = remove_unused_cache,
     remove_expired = function()
+        remove_unused_cache()
         for _, sweep in ipairs(sweeps) do
             sweep()
         end

@@ -160,6 +160,9 @@ function _M.start()
     end
     gc_tuner:start()
     core.timers.later(0, spare_try_test.tick) -- do not wait a second for its first run
+    if saved.remove_unused_cache and ngx.worker.id() == 0 then
+        core.timers.later(0, saved.remove_unused_cache)
+    end
     local ok, err = ngx.timer.every(1, on_timer)
     if not ok then
         ngx.log(ngx.ERR, "the timer of the worker: ", err)
