@@ -37,7 +37,7 @@ func TestProxyMetrics(t *testing.T) {
 		"no response":        {err: errors.New("the control socket is gone")},
 		"garbage":            {proxyResponse: "<html>503</html>"},
 		"compact lines":      {proxyResponse: string(routeLines(2)) + upstreamLine, wantUp: true},
-		"a bad compact line": {proxyResponse: "#route\tx\n"},
+		"a bad compact line": {proxyResponse: "#route/2\tx\n"},
 		"cut in a line":      {proxyResponse: validMetrics[:len(validMetrics)-10]},
 		"a foreign family":   {proxyResponse: validMetrics + "# TYPE go_goroutines gauge\ngo_goroutines 1\n"},
 		"forged proxy_up":    {proxyResponse: "# TYPE headgate_proxy_up gauge\nheadgate_proxy_up 1\n"},
@@ -153,7 +153,7 @@ func TestHungProcessesAreScrapedConcurrently(t *testing.T) {
 //	cart, 80          the Service and its port
 func routeLines(routes int) (text []byte) {
 	for i := range routes {
-		text = fmt.Appendf(text, "#route\t90\t1200\t2 1\t1 1\tGET/200=1 \t\th%d.test\tshop/h%[1]d\tcart\t80\n", i)
+		text = fmt.Appendf(text, "#route/2\t90\t1200\t2 1\t1 1\tGET/200=1 \t\th%d.test\tshop/h%[1]d\tcart\t80\n", i)
 	}
 	return text
 }

@@ -12,8 +12,8 @@ import (
 // ingress-nginx counts a canary's requests under its main Ingress, and Flagger selects them with {ingress="web",canary!=""}.
 // Here "web" is the main Ingress, and "next" is its canary.
 func TestACanaryIsCountedUnderItsMainIngress(t *testing.T) {
-	const proxy = `#route|0|0|0|0|GET/200=7||a.test|shop/web|primary|80
-#route|0|0|0|0|GET/500=2||a.test|shop/next|preview|80
+	const proxy = `#route/2|0|0|0|0|GET/200=7||a.test|shop/web|primary|80
+#route/2|0|0|0|0|GET/500=2||a.test|shop/next|preview|80
 `
 	next := canary.Canary{From: [5]string{"Ingress", "shop", "next", "preview", "80"}} // kind, namespace, name, Service and port
 	served := &model.Model{Hosts: []*model.Host{{Name: "a.test", Routes: []*model.Route{{

@@ -46,8 +46,8 @@ func translate(t *testing.T, proxyResponse string, status admin.Status, served *
 // The first route has the hostname `a",ingress="x/y`, which tries to inject a label and must be escaped. The second route has an empty
 // Ingress field, so it counts requests that have matched no Ingress, and must be omitted.
 func TestTranslate(t *testing.T) {
-	const proxyResponse = `#route|0|0|0|0|GET/200=7||a",ingress="x/y|shop/web|other/web|80
-#route|0|0|0|0|GET/404=3||||a/b
+	const proxyResponse = `#route/2|0|0|0|0|GET/200=7||a",ingress="x/y|shop/web|other/web|80
+#route/2|0|0|0|0|GET/404=3||||a/b
 headgate_proxy_connections{state="active"} 2
 headgate_proxy_workers 2
 `
@@ -92,7 +92,7 @@ func TestAFailedReloadAndTheProcesses(t *testing.T) {
 // The route has received 10 bytes and sent 20. Its requests took 30 ms in total: 3 are in the first histogram bucket, and 4 in the second.
 // Its 6 upstream responses took 25 ms.
 func TestHistogramsAndSizes(t *testing.T) {
-	got := translate(t, "#route|10|20|30 3 4|25 6|||b|shop/web|s|80\n", admin.Status{}, new(model.Model))
+	got := translate(t, "#route/2|10|20|30 3 4|25 6|||b|shop/web|s|80\n", admin.Status{}, new(model.Model))
 	got = strings.ReplaceAll(got, `…,host="b",ingress="web",kind="Ingress",namespace="shop",port="80",service="s"`, "…")
 	for _, want := range []string{
 		`request_duration_seconds_bucket{…,le="0.005"} 3`, `request_duration_seconds_bucket{…,le="+Inf"} 7`,
@@ -107,7 +107,7 @@ func TestHistogramsAndSizes(t *testing.T) {
 }
 
 func TestHistogramsKeepTheBoundsOfIngressNginx(t *testing.T) {
-	const response = "#has-long-buckets\n#route|0|0|0 1 0 0 0 0 0 0 0 0 0 0 9|0|||a.test|shop/web|web|80\n#long|4 2 1|0 0 0\n"
+	const response = "#route/2|0|0|0 1 0 0 0 0 0 0 0 0 0 0 4 2 1 2|0|||a.test|shop/web|web|80\n"
 	got := translate(t, response, admin.Status{}, &model.Model{})
 	const boundsOfIngressNginx = 12
 	if strings.Count(got, `le="`) != boundsOfIngressNginx || !strings.Contains(got, `le="10"} 1`+"\n") ||

@@ -116,7 +116,7 @@ func (r *Route) Write(w *Writer, metric, outputName string, labels RouteLabels) 
 // WithoutLongBuckets returns a copy of the route whose histograms have no bound above 10 s.
 func (r *Route) WithoutLongBuckets() *Route {
 	short := *r
-	short.requestDuration.hasLongBuckets, short.upstreamDuration.hasLongBuckets = false, false
+	short.requestDuration.omitsLongBuckets, short.upstreamDuration.omitsLongBuckets = true, true
 	return &short
 }
 
@@ -140,8 +140,8 @@ func (h *histogram) write(w *Writer, part, name string, labels RouteLabels) {
 	}
 }
 
-// bucketBounds returns the upper bounds of the histogram buckets, in seconds. They must equal BOUNDS and LONG_BOUNDS in
-// telemetry/series_store.lua, which a test checks.
+// bucketBounds returns the upper bounds of the histogram buckets, in seconds. They must equal BOUNDS in telemetry/series_store.lua,
+// which a test checks.
 func bucketBounds() [bucketCount]string {
 	return [...]string{"0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "5", "10", "30", "120", "600", "+Inf"}
 }

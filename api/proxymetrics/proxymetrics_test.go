@@ -11,7 +11,7 @@ import (
 // expandSamples converts the proxy's compact metrics response to the Prometheus format. It returns the sample lines, without the common
 // prefix of their names. The response has these kinds of lines, in which "|" stands for a tab:
 //
-//	#route|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port|kind
+//	#route/2|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port|kind
 //	#upstream|endpoints|ejected|down|panic|requests in flight|ID
 //
 // Durations are the sum in milliseconds, followed by the count of each bucket. For example, "27 2 0 1" means a total of 27 ms, with two
@@ -38,8 +38,8 @@ func expandSamples(t *testing.T, response string) string {
 func TestExpand(t *testing.T) {
 	for name, c := range map[string]struct{ response, want string }{
 		"a route": {
-			// Four requests took 12027 ms in total: two up to 5 ms, one up to 25 ms, and one over 10 s. Prometheus buckets are cumulative.
-			"#route|300|1.5e+15|12027 2 0 1 0 0 0 0 0 0 0 0 1|0|POST/403=1 GET/200=3 |forbidden=1|a.test|shop/web|cart|80\n",
+			// Four requests took 12027 ms in total: two up to 5 ms, one up to 25 ms, and one up to 30 s. Prometheus buckets are cumulative.
+			"#route/2|300|1.5e+15|12027 2 0 1 0 0 0 0 0 0 0 0 1|0|POST/403=1 GET/200=3 |forbidden=1|a.test|shop/web|cart|80\n",
 			// "…" stands for the labels host, ingress and kind, which are the same in every line.
 			strings.ReplaceAll(`requests_total{…,method="GET",namespace="shop",port="80",service="cart",status="200"} 3
 requests_total{…,method="POST",namespace="shop",port="80",service="cart",status="403"} 1
@@ -55,6 +55,9 @@ request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le
 request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="2.5"} 3
 request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="5"} 3
 request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="10"} 3
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="30"} 4
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="120"} 4
+request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="600"} 4
 request_duration_seconds_bucket{…,namespace="shop",port="80",service="cart",le="+Inf"} 4
 request_duration_seconds_sum{…,namespace="shop",port="80",service="cart"} 12.027
 request_duration_seconds_count{…,namespace="shop",port="80",service="cart"} 4
@@ -63,12 +66,12 @@ sent_bytes_total{…,namespace="shop",port="80",service="cart"} 1500000000000000
 `, "…", `host="a.test",ingress="shop/web",kind="Ingress"`),
 		},
 		"labels are escaped": {
-			"#route|1|0|0|0|||a\"\\b\xff|shop/web|||HTTPRoute\n",
+			"#route/2|1|0|0|0|||a\"\\b\xff|shop/web|||HTTPRoute\n",
 			`received_bytes_total{host="a\"\\b` + "\uFFFD" + `",ingress="shop/web",kind="HTTPRoute",namespace="shop",port="",service=""} 1` + "\n",
 		},
 		"equal labels are added up": {
 			// The first line leaves its labels out, and the second has empty labels. That is the same, so 1 + 2 requests give one sample.
-			"#route|0|0|0|0|GET/404=1||\n#route|0|0|0|0|GET/404=2|||||\n",
+			"#route/2|0|0|0|0|GET/404=1||\n#route/2|0|0|0|0|GET/404=2|||||\n",
 			`requests_total{host="",ingress="",kind="",method="GET",namespace="",port="",service="",status="404"} 3` + "\n",
 		},
 		"upstreams": {
@@ -93,10 +96,10 @@ upstream_panic{upstream="b"} 1
 	}
 }
 
-func TestLongBucketsDivideTheLastBucket(t *testing.T) {
+func TestLongBuckets(t *testing.T) {
 	// Each line has one quick request, and nine that took over 10 s. The two lines have the same labels, and so are added up.
-	const route = "#route|0|0|0 1 0 0 0 0 0 0 0 0 0 0 9|0 0 0 0 0 0 0 0 0 0 0 0 1|||a\n#long|4 2 1|0 1 0\n"
-	got := expandSamples(t, "#has-long-buckets\n"+route+route)
+	const route = "#route/2|0|0|0 1 0 0 0 0 0 0 0 0 0 0 4 2 1 2|0 0 0 0 0 0 0 0 0 0 0 0 0 1|||a\n"
+	got := expandSamples(t, route+route)
 	for name, counts := range map[string]map[string]string{
 		"request":  {"10": "2", "30": "10", "120": "14", "600": "16", "+Inf": "20"},
 		"upstream": {"10": "0", "30": "0", "120": "2", "600": "2", "+Inf": "2"},
@@ -110,16 +113,22 @@ func TestLongBucketsDivideTheLastBucket(t *testing.T) {
 	}
 }
 
+// The last bucket of these lines, which release 1.2 sends, has all requests above 10 s.
+func TestRoutesOfAnotherFormatAreLeftOut(t *testing.T) {
+	const response = "#has-long-buckets\n#route|0|0|0 1 0 0 0 0 0 0 0 0 0 0 9|0|GET/200=10||a\n#long|4 2 1|0 0 0\n#upstream|2|0|0|0||b|\n"
+	if got := expandSamples(t, response); strings.Contains(got, `host="a"`) || !strings.Contains(got, `upstream="b"`) {
+		t.Errorf("want only the upstream, got:\n%s", got)
+	}
+}
+
 func TestMalformedLinesAreRefused(t *testing.T) {
 	for _, response := range []string{
-		"#route\n",                    // no fields
-		"#route|x|0|0|0|||a\n",        // not a number
-		"#route|0|0|0|0|GET/200||a\n", // no request count
-		"#route|0|0|0|0|||cut.of",     // no final newline
-		"#upstream|1|0\n",             // too few fields
-		"#route|0|0|0" + strings.Repeat(" 1", shortBuckets+2) + "|0|||a\n", // too many buckets
-		"#long|1 0 0|1 0 0\n",               // no route
-		"#route|0|0|0|0|||a\n#long|1 0|1\n", // too few long buckets
+		"#route/2\n",                    // no fields
+		"#route/2|x|0|0|0|||a\n",        // not a number
+		"#route/2|0|0|0|0|GET/200||a\n", // no request count
+		"#route/2|0|0|0|0|||cut.of",     // no final newline
+		"#upstream|1|0\n",               // too few fields
+		"#route/2|0|0|0" + strings.Repeat(" 1", bucketCount+1) + "|0|||a\n", // too many buckets
 	} {
 		if _, err := Parse([]byte(strings.ReplaceAll(response, "|", "\t"))); err == nil {
 			t.Errorf("%q was accepted", response)
@@ -130,9 +139,7 @@ func TestMalformedLinesAreRefused(t *testing.T) {
 func TestBucketBoundsMatchLua(t *testing.T) {
 	source, err := os.ReadFile("../../lua/headgate/telemetry/series_store.lua")
 	bounds := bucketBounds() // the last bound is +Inf, which the Lua code does not list
-	for name, list := range map[string][]string{".BOUNDS": bounds[:shortBuckets], ".LONG_BOUNDS": bounds[shortBuckets:unboundedBucket]} {
-		if want := name + " = { " + strings.Join(list, ", ") + " }"; !strings.Contains(string(source), want) {
-			t.Errorf("series_store.lua has no %s (%v)", want, err)
-		}
+	if want := ".BOUNDS = { " + strings.Join(bounds[:unboundedBucket], ", ") + " }"; !strings.Contains(string(source), want) {
+		t.Errorf("series_store.lua has no %s (%v)", want, err)
 	}
 }

@@ -4,11 +4,8 @@
 // compact line for each route and upstream (lua/headgate/telemetry/exposition.lua), and this package expands the lines while the
 // daemon writes its response. Tabs separate the fields, which are shown with "|" here:
 //
-//	#route|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port|kind
-//	#route|300|4096|27 2 0 1|0|GET/200=2 POST/403=1|forbidden=1|shop.test|shop/web|cart|80
-//
-//	#long|request durations|upstream durations
-//	#long|2 1 0|3 0 0
+//	#route/2|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port|kind
+//	#route/2|300|4096|27 2 0 1|0|GET/200=2 POST/403=1|forbidden=1|shop.test|shop/web|cart|80
 //
 //	#upstream|endpoints|ejected|down|panic|requests in flight|ID|queued requests
 //	#upstream|3|1|0|0||shop/cart/80|
@@ -16,9 +13,8 @@
 // The two duration fields are histograms. The first number is the sum in milliseconds. The others are the counts of the buckets, without
 // trailing zeros. So "27 2 0 1" is three requests that took 27 ms in total: two in the first bucket, and one in the third.
 //
-// A route's last bucket has all requests above 10 s. If it is not empty, a line "#long" follows, and says how many of them belong to the
-// buckets up to 30, 120 and 600 s. The line "#has-long-buckets" announces that. Workers of release 1.1, which respond until the first
-// reload of an upgrade, send neither.
+// The number in "#route/2" is the format of the line. Lines of another format are ignored, so the routes are missing from a scrape
+// between the start of a new daemon and its first reload of nginx.
 //
 // The example route has no kind, which means Ingress. The example upstream has empty fields, because it has no queue, and the proxy does
 // not count its requests in flight. The lines start with "#", which makes them comments in Prometheus's text format.
@@ -54,17 +50,17 @@ type Route struct {
 }
 
 const (
-	// shortBuckets is the number of buckets up to 10 s, and longBuckets that of the further ones with a bound.
-	shortBuckets, longBuckets = 11, 3
-	bucketCount               = shortBuckets + longBuckets + 1
-	unboundedBucket           = bucketCount - 1
+	bucketCount     = 15
+	unboundedBucket = bucketCount - 1
+	// shortBuckets is the number of buckets up to 10 s.
+	shortBuckets = 11
 )
 
 type histogram struct {
-	sumMilliseconds float64
-	count           float64
-	buckets         [bucketCount]float64 // not cumulative
-	hasLongBuckets  bool
+	sumMilliseconds  float64
+	count            float64
+	buckets          [bucketCount]float64 // not cumulative
+	omitsLongBuckets bool
 }
 
 type namedCount struct {
@@ -95,14 +91,11 @@ func Parse(response []byte) (Report, error) {
 		switch {
 		case !complete:
 			p.err = errors.New("it is cut off")
-		case lineType == "#route":
+		case lineType == "#route/2":
 			p.addRoute(fields)
-		case lineType == "#has-long-buckets":
-			p.hasLongBuckets = true
-		case lineType == "#long":
-			p.addLongBuckets(fields)
 		case lineType == "#upstream":
 			p.addUpstream(fields)
+		case strings.HasPrefix(lineType, "#route"): // another format
 		default:
 			p.report.Text = append(p.report.Text, line...)
 		}
@@ -126,9 +119,6 @@ type parser struct {
 	report Report
 	routes map[RouteKey]*Route
 	err    error // the first error
-
-	lastRoute      *Route
-	hasLongBuckets bool
 }
 
 // Lines with equal labels are added up, because Prometheus rejects duplicate series. For example, the proxy sends two lines whose labels
@@ -162,7 +152,6 @@ func (p *parser) addRoute(line string) {
 		p.routes[key] = route
 		p.report.Routes = append(p.report.Routes, route)
 	}
-	p.lastRoute = route
 	route.receivedBytes += p.parseNumber(fields[receivedField])
 	route.sentBytes += p.parseNumber(fields[sentField])
 	p.addHistogram(&route.requestDuration, fields[requestDurationField])
@@ -174,13 +163,9 @@ func (p *parser) addRoute(line string) {
 func (p *parser) addHistogram(h *histogram, field string) {
 	sum, buckets, _ := strings.Cut(field, " ")
 	h.sumMilliseconds += p.parseNumber(sum)
-	h.hasLongBuckets = p.hasLongBuckets
 	bucket := 0
 	for word := range strings.FieldsSeq(buckets) {
-		switch bucket {
-		case shortBuckets:
-			bucket = unboundedBucket
-		case bucketCount:
+		if bucket == bucketCount {
 			p.err = errors.New("a histogram has too many buckets")
 			return
 		}
@@ -188,23 +173,6 @@ func (p *parser) addHistogram(h *histogram, field string) {
 		h.buckets[bucket] += count
 		h.count += count
 		bucket++
-	}
-}
-
-func (p *parser) addLongBuckets(line string) {
-	if p.lastRoute == nil {
-		p.err = errors.New("it follows no route")
-		return
-	}
-	for _, h := range []*histogram{&p.lastRoute.requestDuration, &p.lastRoute.upstreamDuration} {
-		var field, word string
-		field, line, _ = strings.Cut(line, "\t")
-		for i := range longBuckets {
-			word, field, _ = strings.Cut(field, " ")
-			count := p.parseNumber(word)
-			h.buckets[shortBuckets+i] += count
-			h.buckets[unboundedBucket] -= count
-		}
 	}
 }
 

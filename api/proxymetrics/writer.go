@@ -54,7 +54,7 @@ func (w *Writer) writeBuckets(name string, h *histogram, labels RouteLabels) {
 	var cumulative float64
 	for i, bound := range bucketBounds() {
 		cumulative += h.buckets[i]
-		if isLong := i >= shortBuckets && i != unboundedBucket; isLong && !h.hasLongBuckets {
+		if isLong := i >= shortBuckets && i != unboundedBucket; isLong && h.omitsLongBuckets {
 			continue
 		}
 		if i > 0 {

@@ -10,6 +10,7 @@ local plugin_code = require "headgate.filter.plugins.code"
 local push = require "headgate.control.push"
 local stall = require "headgate.control.stall"
 local status_handlers = require "headgate.control.status"
+local traffic = require "headgate.telemetry.traffic"
 local upstream_handlers = require "headgate.control.upstreams"
 local whole_number = require "headgate.control.whole_number"
 local respond = require "headgate.http.respond"
@@ -123,7 +124,7 @@ function _M.new(deps)
         ["GET /v1/files"] = function() return send_json(200, loaded_files.report(deps.changed_authorities())) end,
         ["GET /v1/cluster"] = get_cluster,
         -- Each of these calls returns the entries of a queue and removes them from it, which is why the method is POST.
-        ["POST /v1/traffic"] = outbox.handler(ngx, deps.traffic),
+        ["POST /v1/traffic/2"] = outbox.handler(ngx, deps.traffic, traffic.QUEUE_KEY),
         ["POST /v1/failures"] = outbox.handler(ngx, deps.failures),
         ["POST /v1/traces"] = outbox.handler(ngx, deps.traces),
     }

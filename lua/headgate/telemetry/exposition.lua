@@ -4,7 +4,6 @@
 -- gets one compact line instead. The daemon expands those lines; the Go package api/proxymetrics describes their fields. Nothing is kept
 -- from one route to the next, so a scrape does not make the worker grow.
 local buffer = require "string.buffer"
-local ffi = require "ffi"
 
 local families = require "headgate.telemetry.families"
 local filter_counters = require "headgate.telemetry.filter_counters"
@@ -21,7 +20,7 @@ local _M = {}
 local ITEMS_PER_CHUNK = 64
 -- A "series" is a C struct with all counters of one route or upstream. Most of them are in its array `slot`, and series_store has their
 -- positions, such as SENT_SLOT. Those positions count from 1, but a C array starts at 0, hence the "- 1" throughout this file.
-local SERIES = ffi.typeof("headgate_series")
+local SERIES = series_store.Series
 local BUCKETS = series_store.BUCKETS
 -- A route's `label` is not a Prometheus label, but one string with its host, Ingress, Service and so on, separated by line feeds. The
 -- compact line separates these fields by tabs instead. So a line feed becomes a tab, and a tab within a field becomes a space.
@@ -43,8 +42,9 @@ local function write_histogram(buf, series, sum_slot)
 end
 
 --- Write the compact line of a route. For example, with | in place of each tab:
---   #route|900|4000|12 2 1|9 3|GET/200=3 ||shop.example.com|shop/web|web|80
+--   #route/2|900|4000|12 2 1|9 3|GET/200=3 ||shop.example.com|shop/web|web|80
 -- The fields are:
+--   #route/2    the kind of the line, with its format. A daemon that expects another format takes the line for a comment.
 --   900, 4000   the bytes received and sent
 --   12 2 1      the request durations: 12 ms in total, with two requests in the first bucket and one in the second
 --   9 3         the upstream durations, in the same form
@@ -52,7 +52,7 @@ end
 --   (empty)     the number of failed requests for each reason, such as "no-route=3"; there are none here
 --   the rest    the fields of the route's label
 local function write_route(buf, label, series, failures)
-    buf:put("#route\t", series.slot[series_store.RECEIVED_SLOT - 1], "\t", series.slot[series_store.SENT_SLOT - 1])
+    buf:put("#route/2\t", series.slot[series_store.RECEIVED_SLOT - 1], "\t", series.slot[series_store.SENT_SLOT - 1])
     write_histogram(buf, series, series_store.DURATION_SLOT)
     write_histogram(buf, series, series_store.UPSTREAM_TIME_SLOT)
     buf:put("\t")
@@ -66,42 +66,13 @@ local function write_route(buf, label, series, failures)
     buf:put("\t", failures or "", "\t", label_fields, "\n")
 end
 
-local function last_bucket_of(series, sum_slot)
-    return series.slot[sum_slot - 1 + BUCKETS]
-end
-
---- Write the long buckets that have a bound. They are read after the series, so a flush in between may have added to them. Their sum is
--- therefore capped at `total`, the series' last bucket, or the daemon's cumulative buckets would exceed the count of all requests.
-local function write_long_buckets(buf, counts, offset, total)
-    for bucket = 1, #series_store.LONG_BOUNDS do
-        local count = min(counts[offset + bucket - 1], total)
-        total = total - count
-        buf:put(bucket == 1 and "\t" or " ", count)
-    end
-end
-
---- If the route has had requests of more than 10 s, follow its line with one such as "#long|2 1 0|3 0 0". It has the long buckets of the
--- request durations and of the upstream durations. It is a line of its own, because a daemon of release 1.1 rejects a longer histogram.
-local function write_long_line(buf, dict, id, series)
-    local long_requests = last_bucket_of(series, series_store.DURATION_SLOT)
-    local long_responses = last_bucket_of(series, series_store.UPSTREAM_TIME_SLOT)
-    if long_requests + long_responses > 0 then
-        local counts = series_store.read_long(dict, id)
-        buf:put("#long")
-        write_long_buckets(buf, counts, series_store.LONG_DURATION_OFFSET, long_requests)
-        write_long_buckets(buf, counts, series_store.LONG_UPSTREAM_TIME_OFFSET, long_responses)
-        buf:put("\n")
-    end
-end
-
 --- @treturn table a list of { labels, series } for the upstreams that have counters, such as retries. `labels` is in Prometheus's format.
 --   The upstreams are collected here because the dict stores their series together with those of the routes.
 local function write_routes_and_list_upstreams(dict, buf, send_chunk, yield)
     local upstreams = {}
     local series = SERIES()
-    buf:put("#has-long-buckets\n")
-    for id = 1, dict:get("next") or 0 do
-        local label = dict:get("label/" .. id)
+    for id = 1, series_store.highest_id(dict) do
+        local label = series_store.label_of(dict, id)
         if label then
             series_store.read(dict, id, series)
             local upstream = series_label.upstream_of(label)
@@ -110,7 +81,6 @@ local function write_routes_and_list_upstreams(dict, buf, send_chunk, yield)
                 upstreams[#upstreams + 1] = { labels = labels, series = SERIES(series) } -- a copy, because `series` is reused
             else
                 write_route(buf, label, series, series_store.failures_text(dict, id))
-                write_long_line(buf, dict, id, series)
             end
         end
         if id % ITEMS_PER_CHUNK == 0 then
@@ -270,7 +240,7 @@ function _M.write(scrape, send_chunk, yield)
     write_used_upstreams(scrape.each_used, scrape.buf, send_chunk)
     scrape.upstreams = write_routes_and_list_upstreams(scrape.dict, scrape.buf, send_chunk, yield)
     scrape.workers, scrape.websockets = worker_census.workers(scrape.dict, scrape.alive)
-    scrape.dropped = scrape.dict:get("dropped") or 0 -- the updates of metrics that were lost because the dict was full
+    scrape.dropped = scrape.dict:get(series_store.DROPPED_KEY) or 0
     scrape.states = { "active", "reading", "writing", "waiting" }
     scrape.once = { true }
     for _, family in ipairs(families) do

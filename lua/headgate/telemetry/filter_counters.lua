@@ -7,6 +7,7 @@
 --   headgate_proxy_tls_failures_total{reason="x"}   7, the value of the counter
 --   series of headgate_proxy_tls_failures_total     1, the length of the list
 --   headgate_proxy_tls_failures_total/1             the key of that counter
+local DROPPED_KEY = require("headgate.telemetry.series_store").DROPPED_KEY
 local families = require "headgate.telemetry.families"
 local increment = require "headgate.shared.tally"
 
@@ -51,7 +52,7 @@ function _M.new(dict, name, ...)
             end
         end
         if not is_stored then
-            dict:incr("dropped", 1)
+            dict:incr(DROPPED_KEY, 1)
         elseif amount and amount > 1 then
             dict:incr(series, amount - 1)
         end

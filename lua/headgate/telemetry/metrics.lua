@@ -7,7 +7,6 @@
 -- Besides the series, the dict has these keys:
 --   lock                    the number of the worker that is adding its counts
 --   sweeping                exists for a minute after a worker has started to remove the series of deleted routes
---   dropped                 the number of updates that were lost because the dict was full
 local new_table = require "table.new"
 
 local series_label = require "headgate.telemetry.series_label"
@@ -24,9 +23,9 @@ local mt = { __index = _M }
 local RECEIVED_SLOT, SENT_SLOT = series_store.RECEIVED_SLOT, series_store.SENT_SLOT
 local DURATION_SLOT, UPSTREAM_TIME_SLOT = series_store.DURATION_SLOT, series_store.UPSTREAM_TIME_SLOT
 local ROUTE_SLOTS, CODES_PER_STATUS = series_store.ROUTE_SLOTS, series_store.CODES_PER_STATUS
-local bucket_of, LAST_BUCKET = series_store.bucket, series_store.BUCKETS
+local bucket_of = series_store.bucket
 
--- The number of named fields in an entry: label, is_dirty, codes and failures. Few entries also get the field `long`.
+-- The number of named fields in an entry: label, is_dirty, codes and failures.
 local ENTRY_FIELDS = 4
 local SWITCHING_PROTOCOLS = 101
 local LOCK_SECONDS = 1
@@ -76,9 +75,10 @@ end
 
 --- Create the keys that must exist even when the dict is full. The master process calls this.
 function _M.prepare(dict)
+    -- A new format empties the dict, but the old workers keep their numbers.
+    local highest_worker_number = worker_census.highest_number(dict)
     series_store.prepare(dict)
-    worker_census.prepare(dict)
-    dict:safe_add("dropped", 0)
+    worker_census.prepare(dict, highest_worker_number)
 end
 
 --- An entry's array part holds the counters by slot, and `codes` holds the number of requests for each code.
@@ -156,14 +156,6 @@ local function untrack_upgrade(self)
     end
 end
 
---- entry.long has the counts of the long buckets by position, without the empty ones.
-local function count_long(entry, offset, seconds)
-    local long = entry.long or {}
-    local position = offset + series_store.long_bucket(seconds)
-    long[position] = (long[position] or 0) + 1
-    entry.long = long
-end
-
 --- Call this in the log phase.
 function _M:count(status, reason)
     local get, get_integer = self.get, self.get_integer
@@ -186,17 +178,11 @@ function _M:count(status, reason)
         local bucket_slot = DURATION_SLOT + bucket_of(seconds)
         entry[DURATION_SLOT] = entry[DURATION_SLOT] + seconds
         entry[bucket_slot] = entry[bucket_slot] + 1
-        if bucket_slot == DURATION_SLOT + LAST_BUCKET then
-            count_long(entry, series_store.LONG_DURATION_OFFSET, seconds)
-        end
         local upstream_seconds = last_upstream_time(self)
         if upstream_seconds then
             bucket_slot = UPSTREAM_TIME_SLOT + bucket_of(upstream_seconds)
             entry[UPSTREAM_TIME_SLOT] = entry[UPSTREAM_TIME_SLOT] + upstream_seconds
             entry[bucket_slot] = entry[bucket_slot] + 1
-            if bucket_slot == UPSTREAM_TIME_SLOT + LAST_BUCKET then
-                count_long(entry, series_store.LONG_UPSTREAM_TIME_OFFSET, upstream_seconds)
-            end
         end
     end
     if self.open_upgrades > 0 then
@@ -219,9 +205,6 @@ local function reset_entry(entry, traffic)
     end
     if traffic and #entry == ROUTE_SLOTS then
         traffic.route(entry)
-    end
-    if entry.long then -- assigning nil to a missing field would enlarge the table
-        entry.long = nil
     end
     for i = 1, #entry do
         entry[i] = 0
@@ -254,7 +237,7 @@ local function add_entries(self, entries, from, to)
             return i - from
         end
         if not series_store.add(self.dict, entries[i]) then
-            self.dict:incr("dropped", 1)
+            self.dict:incr(series_store.DROPPED_KEY, 1)
         end
         reset_entry(entries[i], self.traffic)
     end

@@ -1,10 +1,10 @@
---- A queue that carries telemetry from the nginx workers to the daemon, which polls it. Each queue has its own shared dict, whose size
--- limits the queue. It survives nginx reloads and daemon restarts.
+--- A queue that carries telemetry from the nginx workers to the daemon, which polls it. A queue is a list in a shared dict, whose size
+-- limits it. It survives nginx reloads and daemon restarts, so the list's key ends in the number of its items' format.
 local buffer = require "string.buffer"
 
 local _M = {}
 
-local ITEMS_KEY, DROPPED_KEY = "items/1", "dropped" -- change the "/1" whenever the format of the items changes
+local ITEMS_KEY, DROPPED_KEY = "items/1", "dropped"
 -- A response of this size blocks a worker for about one millisecond.
 local MAX_RESPONSE_BYTES = 512 * 1024
 local BATCH_BYTES = 16 * 1024
@@ -19,8 +19,9 @@ function _M.prepare(dict)
     dict:safe_add(DROPPED_KEY, 0)
 end
 
-function _M.put(dict, item)
-    if not dict:rpush(ITEMS_KEY, item) then
+--- @tparam[opt="items/1"] string key
+function _M.put(dict, item, key)
+    if not dict:rpush(key or ITEMS_KEY, item) then
         _M.drop(dict)
     end
 end
@@ -61,13 +62,18 @@ end
 --- Create the control API handler that drains a queue. The first line of the response is "<items left> <items lost since the last call>".
 -- The oldest items follow.
 -- @tparam table|nil dict nil if the feature is off
-function _M.handler(ngx, dict)
+-- @tparam[opt="items/1"] string key
+function _M.handler(ngx, dict, key)
+    key = key or ITEMS_KEY
+    -- Nobody reads what old workers have queued in the previous format, so it would take up its space until nginx restarts.
+    local previous_key = key:gsub("%d+$", function(format) return format - 1 end)
     return function()
         local parts = { "0 0\n" }
         local bytes = 0
         if dict then
+            dict:delete(previous_key)
             repeat
-                local item = dict:lpop(ITEMS_KEY)
+                local item = dict:lpop(key)
                 if item then
                     parts[#parts + 1] = item
                     bytes = bytes + #item
@@ -75,7 +81,7 @@ function _M.handler(ngx, dict)
             until not item or bytes >= MAX_RESPONSE_BYTES
             local dropped = dict:get(DROPPED_KEY) or 0
             dict:incr(DROPPED_KEY, -dropped) -- setting it to 0 would lose what other workers have counted since the line above
-            parts[1] = string.format("%d %d\n", dict:llen(ITEMS_KEY) or 0, dropped)
+            parts[1] = string.format("%d %d\n", dict:llen(key) or 0, dropped)
         end
         ngx.header["Content-Type"] = "application/octet-stream"
         ngx.header["Content-Length"] = #parts[1] + bytes

@@ -1,13 +1,15 @@
 --- Keeps the counters of each route and upstream as a "series": a C struct in the metrics dict. Each label gets a numeric ID.
--- The dict outlives an upgrade, so workers of different releases share these keys:
+-- Each of these keys begins with the number of the format, as in "2/next":
 --   next                    the highest ID that has been assigned
 --   free                    a list of IDs that can be reused
 --   id/<label>, label/<id>  the mapping between labels and IDs
 --   v/<id>                  the series, which has a fixed size, so that nginx updates it in place
---   long/<id>               a route's long buckets, if any of its requests took more than 10 s
 --   f/<id>                  a route's failures, such as "no-route=3 forbidden=1"
 --   gone/<id>               the time at which the route was found to be deleted
---   format                  the version of the struct in v/<id>
+--   dropped                 the number of updates that were lost because the dict was full
+--
+-- The dict outlives an upgrade, and the old workers go on using it. A new format empties it. They then cannot assign an ID, because their
+-- key "next" is gone, and so they store no further series.
 --
 -- The counters share one struct because, with a key for each counter, a scrape of 10,000 hosts would create 300,000 strings.
 -- That would pause LuaJIT for 30 to 60 ms.
@@ -19,21 +21,22 @@ local format, pairs, tonumber = string.format, pairs, tonumber
 
 local _M = {}
 
+-- Increase this whenever the struct or the meaning of a key changes.
+local FORMAT = 2
+local PREFIX = FORMAT .. "/"
+local NEXT, FREE, ID, LABEL = PREFIX .. "next", PREFIX .. "free", PREFIX .. "id/", PREFIX .. "label/"
+local SERIES, FAILURES, GONE = PREFIX .. "v/", PREFIX .. "f/", PREFIX .. "gone/"
+_M.DROPPED_KEY = PREFIX .. "dropped"
+
 --- The upper bounds of the histogram buckets, in seconds. An additional bucket holds larger values.
-_M.BOUNDS = { 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10 }
---- The "long buckets" divide that additional bucket, which still counts all their requests. They are stored beside the series, because
--- workers of release 1.1 add to the same series during an upgrade, and know only its size. As above, a last bucket holds larger values.
-_M.LONG_BOUNDS = { 30, 120, 600 }
-_M.LONG_BUCKETS = #_M.LONG_BOUNDS + 1
---- In a list of long buckets, those of the request duration come first. These are the numbers of entries before each histogram.
-_M.LONG_DURATION_OFFSET, _M.LONG_UPSTREAM_TIME_OFFSET = 0, _M.LONG_BUCKETS
+_M.BOUNDS = { 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 120, 600 }
 --- The methods that are counted separately. A method is stored as its index in this list.
 _M.METHODS = {
     "GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "CONNECT", "TRACE", "OTHER",
 }
 -- The positions ("slots") of a route's counters: bytes received, bytes sent, and the histograms of the request duration and the
 -- upstream duration. Each histogram is a sum followed by its buckets:
---   1 received, 2 sent, 3 duration sum, 4 to 15 duration buckets, 16 upstream sum, 17 to 28 upstream buckets
+--   1 received, 2 sent, 3 duration sum, 4 to 18 duration buckets, 19 upstream sum, 20 to 34 upstream buckets
 _M.BUCKETS = #_M.BOUNDS + 1
 _M.RECEIVED_SLOT, _M.SENT_SLOT, _M.DURATION_SLOT = 1, 2, 3
 _M.UPSTREAM_TIME_SLOT = _M.DURATION_SLOT + _M.BUCKETS + 1
@@ -57,20 +60,9 @@ local OTHER_CODES_INDEX = _M.MAX_CODES -- the separate codes use the indexes 0 t
 
 -- The series, which is the value of v/<id>. `slot` has the counters that are listed above. count[k] is the number of requests with the
 -- code code[k]. Together with its key, the struct fits into 1 KiB of the dict.
--- The array sizes are ROUTE_SLOTS and MAX_CODES + 1. Increase FORMAT whenever the struct changes.
-ffi.cdef [[
-typedef struct {
-    double slot[28];
-    double count[65];
-    uint16_t code[65];
-} headgate_series;
-typedef struct { double count[8]; } headgate_long_buckets;
-]]
-local FORMAT = 1
-local SERIES_BYTES = ffi.sizeof("headgate_series")
-local scratch_series = ffi.new("headgate_series")
-local LONG_BYTES = ffi.sizeof("headgate_long_buckets")
-local scratch_long = ffi.new("headgate_long_buckets")
+_M.Series = ffi.typeof("struct { double slot[$]; double count[$]; uint16_t code[$]; }", _M.ROUTE_SLOTS, _M.MAX_CODES + 1, _M.MAX_CODES + 1)
+local SERIES_BYTES = ffi.sizeof(_M.Series)
+local scratch_series = _M.Series()
 -- A sweep yields more often than a flush, because it may have to decode a host's configuration for each label.
 local SWEPT_PER_YIELD = 10
 --- The series of a deleted route are kept for this long, so that a scrape still sees their final values.
@@ -89,15 +81,10 @@ function _M.bucket(seconds)
     if seconds <= 2.5 then return 9 end
     if seconds <= 5 then return 10 end
     if seconds <= 10 then return 11 end
-    return 12
-end
-
---- `seconds` must be above the last of _M.BOUNDS.
-function _M.long_bucket(seconds)
-    if seconds <= 30 then return 1 end
-    if seconds <= 120 then return 2 end
-    if seconds <= 600 then return 3 end
-    return 4
+    if seconds <= 30 then return 12 end
+    if seconds <= 120 then return 13 end
+    if seconds <= 600 then return 14 end
+    return 15
 end
 
 --- Empties the whole dict if its series have another format.
@@ -107,49 +94,42 @@ function _M.prepare(dict)
         dict:flush_expired()
         dict:safe_set("format", FORMAT)
     end
-    dict:safe_add("next", 0)
+    dict:safe_add(NEXT, 0)
+    dict:safe_add(_M.DROPPED_KEY, 0)
+end
+
+function _M.highest_id(dict)
+    return dict:get(NEXT) or 0
+end
+
+--- @treturn string|nil nil for a free ID
+function _M.label_of(dict, id)
+    return (dict:get(LABEL .. id))
 end
 
 --- Return nil if the dict is full.
 local function new_id(dict, label)
-    local id = dict:rpop("free") or dict:incr("next", 1)
-    if not id or not dict:safe_set("label/" .. id, label) then
+    local id = dict:rpop(FREE) or dict:incr(NEXT, 1)
+    if not id or not dict:safe_set(LABEL .. id, label) then
         return nil
     end
-    dict:delete("long/" .. id) -- release 1.1 leaves this key behind when it frees an ID
-    local ok, err = dict:safe_add("id/" .. label, id)
+    local ok, err = dict:safe_add(ID .. label, id)
     if ok then
         return id
     end
     -- Either another worker has given the label an ID meanwhile, or the dict is full.
-    dict:delete("label/" .. id)
-    dict:lpush("free", id)
-    return err == "exists" and dict:get("id/" .. label) or nil
+    dict:delete(LABEL .. id)
+    dict:lpush(FREE, id)
+    return err == "exists" and dict:get(ID .. label) or nil
 end
 
 --- @treturn boolean false if the label has no counters, in which case `series` is zeroed
 function _M.read(dict, id, series)
-    if dict_bytes.get(dict, "v/" .. id, series, SERIES_BYTES) then
+    if dict_bytes.get(dict, SERIES .. id, series, SERIES_BYTES) then
         return true
     end
     ffi.fill(series, SERIES_BYTES)
     return false
-end
-
---- @return a C array with the long buckets of both histograms, which is valid until the next call
-function _M.read_long(dict, id)
-    if not dict_bytes.get(dict, "long/" .. id, scratch_long, LONG_BYTES) then
-        ffi.fill(scratch_long, LONG_BYTES)
-    end
-    return scratch_long.count
-end
-
-local function add_long(dict, id, long)
-    local counts = _M.read_long(dict, id)
-    for i, n in pairs(long) do
-        counts[i - 1] = counts[i - 1] + n
-    end
-    return dict_bytes.safe_set(dict, "long/" .. id, scratch_long, LONG_BYTES)
 end
 
 function _M.decode(series, k)
@@ -174,7 +154,7 @@ local function add_code(series, code, n)
 end
 
 function _M.failures_text(dict, id)
-    return (dict:get("f/" .. id))
+    return (dict:get(FAILURES .. id))
 end
 
 local function add_failures(dict, id, failures)
@@ -189,13 +169,13 @@ local function add_failures(dict, id, failures)
     for reason, count in pairs(counts) do
         words[#words + 1] = format("%s=%d", reason, count)
     end
-    return dict:safe_set("f/" .. id, table.concat(words, " "))
+    return dict:safe_set(FAILURES .. id, table.concat(words, " "))
 end
 
 --- The worker must hold the lock.
 -- @treturn boolean false if counts were lost, because the dict is full
 function _M.add(dict, entry)
-    local id = dict:get("id/" .. entry.label) or new_id(dict, entry.label)
+    local id = dict:get(ID .. entry.label) or new_id(dict, entry.label)
     if not id then
         return false
     end
@@ -208,10 +188,7 @@ function _M.add(dict, entry)
             add_code(scratch_series, code, n)
         end
     end
-    local stored = dict_bytes.safe_set(dict, "v/" .. id, scratch_series, SERIES_BYTES)
-    if stored and entry.long then
-        stored = add_long(dict, id, entry.long)
-    end
+    local stored = dict_bytes.safe_set(dict, SERIES .. id, scratch_series, SERIES_BYTES)
     if stored and entry.failures then
         stored = add_failures(dict, id, entry.failures)
     end
@@ -219,19 +196,18 @@ function _M.add(dict, entry)
 end
 
 local function delete_series(dict, id, label)
-    dict:delete("id/" .. label)
-    dict:delete("v/" .. id)
-    dict:delete("long/" .. id)
-    dict:delete("f/" .. id)
-    dict:delete("gone/" .. id)
-    dict:delete("label/" .. id)
-    dict:lpush("free", id)
+    dict:delete(ID .. label)
+    dict:delete(SERIES .. id)
+    dict:delete(FAILURES .. id)
+    dict:delete(GONE .. id)
+    dict:delete(LABEL .. id)
+    dict:lpush(FREE, id)
 end
 
 local function expire_series(dict, id, label, now)
-    local gone_since = dict:get("gone/" .. id)
+    local gone_since = dict:get(GONE .. id)
     if not gone_since then
-        local is_recorded = dict:safe_set("gone/" .. id, now)
+        local is_recorded = dict:safe_set(GONE .. id, now)
         if not is_recorded then
             delete_series(dict, id, label) -- the dict is full, so free the space at once
         end
@@ -241,12 +217,12 @@ local function expire_series(dict, id, label, now)
 end
 
 function _M.sweep(dict, now, exists, yield)
-    for id = 1, dict:get("next") or 0 do
-        local label = dict:get("label/" .. id) -- nil for a free ID
+    for id = 1, _M.highest_id(dict) do
+        local label = _M.label_of(dict, id)
         if label then
             local is_in_use = label == "" or exists(label) -- the empty label counts the requests without a route
             if is_in_use then
-                dict:delete("gone/" .. id) -- the route may have been deleted and created again
+                dict:delete(GONE .. id) -- the route may have been deleted and created again
             else
                 expire_series(dict, id, label, now)
             end

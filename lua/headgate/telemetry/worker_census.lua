@@ -7,8 +7,12 @@ local _M = {}
 
 local WORKER_TTL_SECONDS = 10 -- the TTL of the key w/<number>, which each flush renews
 
-function _M.prepare(dict)
-    dict:safe_add("workers", 0)
+function _M.prepare(dict, highest_number)
+    dict:safe_add("workers", highest_number)
+end
+
+function _M.highest_number(dict)
+    return dict:get("workers") or 0
 end
 
 function _M.next_number(dict)
@@ -36,7 +40,7 @@ end
 -- @treturn number the number of their open protocol upgrades, such as WebSockets
 function _M.workers(dict, alive)
     local live_workers, open_upgrades = 0, 0
-    local highest_number = dict:get("workers") or 0
+    local highest_number = _M.highest_number(dict)
     -- Each reload starts workers with new, higher numbers, so in time most numbers belong to workers that have exited. The key "first"
     -- saves checking those again.
     local start_number = dict:get("first") or 1

@@ -15,8 +15,6 @@ local function read_histogram(add, name, labels, field)
     add(name .. "_count", labels, count)
 end
 
-local last_route_labels
-
 -- The fields are: bytes received, bytes sent, two histograms, counts such as "GET/200=3", failures, and the route's labels.
 local function read_route(add, fields)
     local received_bytes, sent_bytes, request_durations, upstream_durations, request_counts = unpack(fields, 1, 5)
@@ -28,7 +26,6 @@ local function read_route(add, fields)
     end
     local labels = ('host="%s",kind="%s",ingress="%s",service="%s",port="%s"'):format(
         host, kind, ingress, service or "", port or "")
-    last_route_labels = labels
     add("received_bytes_total", labels, received_bytes)
     add("sent_bytes_total", labels, sent_bytes)
     read_histogram(add, "request_duration_seconds", labels, request_durations)
@@ -50,19 +47,7 @@ local function read_upstream(add, fields)
     add("upstream_queued_requests", label, fields[7])
 end
 
--- This line belongs to the preceding route. Its fields have the long buckets of both histograms, which lie above the bound of 10 s.
-local function read_long(add, fields, values)
-    for i, name in ipairs({ "request_duration_seconds_bucket", "upstream_duration_seconds_bucket" }) do
-        local count = values["headgate_proxy_" .. name .. "{" .. last_route_labels .. ',le="10"}']
-        local next_number = fields[i]:gmatch("%S+")
-        for _, bound in ipairs(series_store.LONG_BOUNDS) do
-            count = count + next_number()
-            add(name, last_route_labels .. ',le="' .. bound .. '"', count)
-        end
-    end
-end
-
-local READERS = { ["#long"] = read_long, ["#route"] = read_route, ["#upstream"] = read_upstream }
+local READERS = { ["#route/2"] = read_route, ["#upstream"] = read_upstream }
 
 return function(line, values)
     local fields = {}
@@ -77,6 +62,6 @@ return function(line, values)
     local line_type = table.remove(fields, 1)
     local read = READERS[line_type]
     if read then
-        read(add_series, fields, values)
+        read(add_series, fields)
     end
 end

@@ -1,3 +1,4 @@
+local DROPPED_KEY = require("headgate.telemetry.series_store").DROPPED_KEY
 local filter_counters = require "headgate.telemetry.filter_counters"
 local fixture = require "spec.support.fixture"
 
@@ -18,8 +19,8 @@ describe("the counters of filters", function()
 
     it("count an increment as dropped if the dict is full", function()
         local dict = fixture.dict(110) -- 110 bytes are too few to register a series
-        dict:safe_set("dropped", 0) -- this key counts the increments that could not be stored
+        dict:safe_set(DROPPED_KEY, 0) -- this key counts the increments that could not be stored
         filter_counters.new(dict, NAME, "a", "b")()
-        assert.same({ {}, 1 }, { filter_counters.lines(dict, FAMILY), dict:get("dropped") })
+        assert.same({ {}, 1 }, { filter_counters.lines(dict, FAMILY), dict:get(DROPPED_KEY) })
     end)
 end)

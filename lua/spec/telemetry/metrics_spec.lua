@@ -146,44 +146,50 @@ describe("metrics", function()
             for _, seconds in ipairs({ 10, 10.001, 30, 31, 120, 121, 600, 601 }) do
                 count_and_flush(seconds, "45.000")
             end
-            count_and_flush(1) -- it reuses the entry, which must not keep its long buckets
+            count_and_flush(1)
             assert.same({ 2, 4, 6, 8, 9 }, buckets_from_10("request"))
             assert.same({ 0, 0, 8, 8, 8 }, buckets_from_10("upstream"))
-            for i, bound in ipairs(series_store.LONG_BOUNDS) do
-                assert.same({ i, i + 1 }, { series_store.long_bucket(bound), series_store.long_bucket(bound + 0.001) })
+        end)
+    end)
+
+    describe("in a dict that workers of format 1 have used", function()
+        local label = series_label.label("a.test", SOURCE)
+        local OLD_KEYS = { format = 1, next = 1, ["id/" .. label] = 1, ["label/1"] = label, ["v/1"] = ("\1"):rep(880), dropped = 5 }
+
+        before_each(function()
+            dict:flush_all()
+            for key, value in pairs(OLD_KEYS) do
+                dict:safe_set(key, value)
             end
+            dict:safe_set("workers", 4)
+            metrics.prepare(dict)
         end)
 
-        it("keep the record that workers of release 1.1 add to", function()
-            count_and_flush(20)
-            assert.same({ 1, 880 }, { dict:get("format"), #dict:get("v/" .. dict:get("id/" .. label)) })
-            -- Such a worker adds only to the last bucket of that record.
-            count_request(worker, label, { seconds = 20 })
-            worker.entries[label].long = nil
+        it("use none of their keys, and leave them none to write to", function()
+            count_request(worker, label)
             worker:tick(false)
-            assert.same({ 0, 1, 1, 1, 2 }, buckets_from_10("request"))
+            for key in pairs(OLD_KEYS) do
+                assert.equal(key == "format" and 2 or nil, dict:get(key), key)
+            end
+            assert.equal(1, scrape()[requests_series("GET", 200)])
         end)
 
-        it("never exceed the count of all requests", function()
-            count_and_flush(20)
-            local key = "v/" .. dict:get("id/" .. label)
-            local earlier_record = dict:get(key)
-            count_and_flush(20)
-            count_and_flush(200)
-            dict:safe_set(key, earlier_record) -- as if the scrape had read the record before those flushes
-            assert.same({ 0, 1, 1, 1, 1 }, buckets_from_10("request"))
+        it("give no new worker the number of an old one", function()
+            worker:tick(false)
+            assert.equal(5, worker.worker_number)
         end)
 
-        it("are deleted with their route", function()
-            count_and_flush(20)
-            local key = "long/" .. dict:get("id/" .. label)
-            assert.is_string(dict:get(key))
-            deleted_labels[label] = true
-            worker:sweep()
-            now = now + series_store.GONE_SECONDS
-            worker:sweep()
-            assert.is_nil(dict:get(key))
+        it("keep their counts in the next reload", function()
+            count_request(worker, label)
+            worker:tick(false)
+            metrics.prepare(dict)
+            assert.equal(1, scrape()[requests_series("GET", 200)])
         end)
+    end)
+
+    it("fits a series with its key into 1 KiB of the dict", function()
+        local NODE_BYTES = 68 -- what nginx adds to each entry
+        assert.is_true(NODE_BYTES + #"2/v/999999" + require("ffi").sizeof(series_store.Series) <= 1024)
     end)
 
     it("puts durations into cumulative buckets, and leaves out tunnels", function()
@@ -382,7 +388,7 @@ describe("metrics", function()
         count_request(worker, label)
         worker:tick(false)
         assert.equal(1, scrape()[name])
-        assert.equal(1, dict:get("next")) -- counts the IDs that were ever created, so no second one was needed
+        assert.equal(1, series_store.highest_id(dict)) -- no second ID was needed
     end)
 
     it("keeps working when the dict is full, and counts the dropped updates", function()

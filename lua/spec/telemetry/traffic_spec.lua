@@ -3,6 +3,8 @@ local ffi = require "ffi"
 
 local fixture = require "spec.support.fixture"
 local metrics = require "headgate.telemetry.metrics"
+local outbox = require "headgate.telemetry.outbox"
+local stores = require "spec.support.stores"
 local traffic = require "headgate.telemetry.traffic"
 
 describe("traffic", function()
@@ -34,8 +36,8 @@ describe("traffic", function()
         collector:flush()
         collector:flush() -- a second flush has nothing to report, so it must not queue another item
         -- The queued item is a sequence of C structs, each followed by its route's label.
-        local item = queue:rpop("items/1")
-        local record = ffi.new("headgate_traffic")
+        local item = queue:rpop(traffic.QUEUE_KEY)
+        local record = traffic.Record()
         local by_route = {}
         while item ~= "" do
             ffi.copy(record, item, ffi.sizeof(record))
@@ -44,6 +46,7 @@ describe("traffic", function()
             by_route[label] = {
                 second = record.second, requests = record.requests, status_4xx = record.client_errors, status_5xx = record.errors,
                 sent = record.sent, timed = record.durations[2],
+                own_redirects = record.own_redirects > 0 and record.own_redirects or nil,
             }
             item = item:sub(record.label_bytes + 1)
         end
@@ -57,11 +60,18 @@ describe("traffic", function()
         }, queued_statistics(1e7))
     end)
 
-    it("marks a route that has only failed, or been redirected by the proxy", function()
-        local MARK = "\3"
-        assert.equal(0, queued_statistics(1e7, { 308, 301, 502 }, { [301] = true, [308] = true })[MARK].requests)
-        assert.is_nil(queued_statistics(1e7, { 308, 200, 502 }, { [308] = true })[MARK])
-        assert.is_nil(queued_statistics(1e7, { 308, 301, 502 }, { [308] = true })[MARK])
+    it("counts permanent redirects as the proxy's own, unless a pod may have sent one", function()
+        assert.equal(2, queued_statistics(1e7, { 308, 301, 502 }, { [301] = true, [308] = true }).a.own_redirects)
+        assert.is_nil(queued_statistics(1e7, { 308, 200, 502 }, { [308] = true }).a.own_redirects)
+        assert.is_nil(queued_statistics(1e7, { 308, 301, 502 }, { [308] = true }).a.own_redirects)
+    end)
+
+    it("discards the records of the previous format, instead of passing them to the daemon", function()
+        local queue, response = stores.dict(function() return 0 end), nil
+        queue:rpush("items/1", "old")
+        queue:rpush(traffic.QUEUE_KEY, "new")
+        outbox.handler({ header = {}, print = function(parts) response = table.concat(parts) end }, queue, traffic.QUEUE_KEY)()
+        assert.same({ "0 0\nnew", 0 }, { response, queue:llen("items/1") })
     end)
 
     it("reports only the sum while the queue is nearly full", function()

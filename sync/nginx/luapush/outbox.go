@@ -3,13 +3,22 @@ package luapush
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 )
 
 // TakeTraffic removes and returns the request counts that nginx's workers have queued for the daemon, in the format of traffic.lua.
 func (c *Client) TakeTraffic(ctx context.Context) ([]byte, error) {
-	items, _, err := c.drainQueue(ctx, "/v1/traffic")
+	return c.takeStatistics(ctx, "/v1/traffic/2")
+}
+
+// The path ends in the number of the records' format, so a proxy that writes another format does not know it.
+func (c *Client) takeStatistics(ctx context.Context, path string) ([]byte, error) {
+	items, _, err := c.drainQueue(ctx, path)
+	if refused, ok := errors.AsType[*ResponseError](err); ok && refused.Status == http.StatusNotFound {
+		return nil, errors.New("the proxy runs another release of headgate until its next reload")
+	}
 	return items, err
 }
 

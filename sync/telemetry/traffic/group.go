@@ -33,6 +33,8 @@ const (
 // ErrUnknownHost reports that no host of the group has the name.
 var ErrUnknownHost = errors.New("no such host")
 
+var errOtherFormat = errors.New("it runs another release, whose statistics have another format: finish the upgrade")
+
 // GroupTraffic is the combined traffic of the edge hosts in a group.
 type GroupTraffic struct {
 	Traffic
@@ -92,19 +94,14 @@ func (s *hostStats) countNothingSince(since time.Time) {
 }
 
 type statsRequest struct {
-	Since      uint32 `json:"since"` // the number of the first step
+	Format     int    `json:"format"` // the countsFormat that the asking host reads
+	Since      uint32 `json:"since"`  // the number of the first step
 	RouteLimit int    `json:"routes"`
 }
 
-// sentStep is a step in the body of a response.
-type sentStep struct {
-	Number uint32
-	Counts basicCounts
-}
-
-// statsHeader is the JSON part of the response. The binary body holds the steps, followed by the basicCounts of each route in Labels.
-// It ends with the longCounts of all these, in the same order. Hosts of release 1.1 neither send nor read that part.
+// statsHeader is the JSON part of the response. The binary body holds the steps, followed by the counts of each route in Labels.
 type statsHeader struct {
+	Format      int     `json:"format"`
 	Unavailable string  `json:"unavailable,omitempty"`
 	Seconds     float64 `json:"seconds"` // the length of the period that Window covers
 	Window      counts  `json:"window"`  // the host's counts in the newest windowSteps steps
@@ -116,34 +113,36 @@ type statsHeader struct {
 }
 
 func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
+	if request.Format != countsFormat {
+		return group.Message[statsHeader]{Error: errOtherFormat.Error()}
+	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	currentStep := stepOf(cmp.Or(m.polledAt, time.Now()))
 	lastHour := ring(m.hour[:])
-	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.measuredSeconds), Window: lastHour.sumWindow(currentStep)}}
+	response := group.Message[statsHeader]{
+		Head: statsHeader{Format: countsFormat, Seconds: max(1, m.measuredSeconds), Window: lastHour.sumWindow(currentStep)},
+	}
 	if m.pollErr != nil {
 		response.Head.Unavailable = m.pollErr.Error()
 	}
-	var long []longCounts
 	firstStep := max(request.Since, currentStep-hourSteps)
 	for number := firstStep; number <= currentStep && response.Head.StepCount < stepsPerResponse; number++ {
 		if c, found := lastHour.find(number); found {
 			// binary.Append cannot fail for a type of fixed size.
-			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, sentStep{Number: number, Counts: c.basicCounts})
-			long = append(long, c.LongDurations)
+			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, step{Number: number, Counts: *c})
 			response.Head.StepCount++
 		}
 	}
 	failures, failureBytes := fitIntoMessage(m.summarizeFailures(listedFailures), 8<<10)
 	streaks, streakBytes := fitIntoMessage(m.summarizeStreaks(), 2<<10)
 	response.Head.Failures, response.Head.Streaks = failures, streaks
-	long = append(long, m.appendTopRoutes(&response, request.RouteLimit, currentStep, failureBytes+streakBytes+binary.Size(long))...)
-	response.Body, _ = binary.Append(response.Body, binary.LittleEndian, long) // cannot fail
+	m.appendTopRoutes(&response, request.RouteLimit, currentStep, failureBytes+streakBytes)
 	return response
 }
 
-// extraBytes is the part of the message that is needed for other things than the current body. The caller must append the result.
-func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int, currentStep uint32, extraBytes int) (long []longCounts) {
+// extraBytes is the part of the message that is needed for other things than the current body.
+func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int, currentStep uint32, extraBytes int) {
 	// A label looks like "a.test\nshop/web\nweb\n80". In JSON, it also needs quotes, a comma, and escapes for up to four newlines.
 	const jsonOverheadPerLabel = len(`"\n\n\n\n",`)
 	busiest, failing := m.rank(limit)
@@ -154,17 +153,15 @@ func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int,
 				continue
 			}
 			label := ranked[i].label
-			extraBytes += len(label) + jsonOverheadPerLabel + binary.Size(longCounts{})
+			extraBytes += len(label) + jsonOverheadPerLabel
 			if len(response.Body)+extraBytes > group.MaxBodyBytes {
-				return long
+				return
 			}
 			response.Head.Labels = append(response.Head.Labels, label)
 			window := ring(m.routes[label][:]).sumWindow(currentStep)
-			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, window.basicCounts) // cannot fail
-			long = append(long, window.LongDurations)
+			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, window) // cannot fail
 		}
 	}
-	return long
 }
 
 // One response holds at most stepsPerResponse steps, so update calls fetch until it has received the newest step.
@@ -172,7 +169,7 @@ func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Messa
 	// Fetch the last few known steps again, because they may still have been incomplete at the previous update.
 	since := s.newestStep - min(s.newestStep, windowSteps) // min prevents an unsigned underflow
 	for {
-		response, err := fetch(statsRequest{Since: since, RouteLimit: routeLimit})
+		response, err := fetch(statsRequest{Format: countsFormat, Since: since, RouteLimit: routeLimit})
 		if err == nil {
 			err = s.applyResponse(response)
 		}
@@ -190,27 +187,26 @@ func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Messa
 }
 
 func (s *hostStats) applyResponse(response group.Message[statsHeader]) error {
+	if response.Head.Format != countsFormat {
+		return errOtherFormat
+	}
 	stepCount := min(max(0, response.Head.StepCount), stepsPerResponse) // The number comes from another host, so keep it in range.
-	steps := make([]sentStep, stepCount)
-	routes := make([]basicCounts, len(response.Head.Labels))
-	long := make([]longCounts, len(steps)+len(routes))
+	steps := make([]step, stepCount)
+	routes := make([]counts, len(response.Head.Labels))
 	body := bytes.NewReader(response.Body)
 	err := errors.Join(binary.Read(body, binary.LittleEndian, steps), binary.Read(body, binary.LittleEndian, routes))
-	if err == nil && body.Len() > 0 {
-		err = binary.Read(body, binary.LittleEndian, long)
-	}
 	if err != nil {
 		return fmt.Errorf("its answer cannot be read: %w", err)
 	}
 	s.statsHeader = response.Head
 	s.routes = map[string]counts{}
-	for i, received := range steps {
+	for _, received := range steps {
 		slot := ring(s.hour[:]).getOrReset(received.Number)
-		*slot = counts{received.Counts, long[i]}
+		*slot = received.Counts
 		s.newestStep = received.Number
 	}
 	for i, label := range response.Head.Labels {
-		s.routes[label] = counts{routes[i], long[len(steps)+i]}
+		s.routes[label] = routes[i]
 	}
 	return nil
 }

@@ -149,10 +149,10 @@ func TestAFailoverShowsNoOutage(t *testing.T) {
 func TestPercentilesOfLongRequestsReachOtherHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var idle, busy Meter
+		slow := recordWords{wordRequests: 100, wordFirstBucket + bucket10To30s: 20, 60, 10, 10}
 		for s := 1; s <= 25; s++ {
 			idle.Add(atSecond(s), nil)
-			busy.Add(atSecond(s), slices.Concat(encodeRecord(s, "a.test", 100, 100), encodeLongRecord(s, "a.test", longCounts{60, 10, 10}),
-				encodeRecord(s, "b.test", 1, 0)))
+			busy.Add(atSecond(s), slices.Concat(slow.encode(s, "a.test"), encodeRecord(s, "b.test", 1, 0)))
 		}
 		<-time.After(time.Until(atSecond(25)))
 		g := &Group{Meter: &idle, Host: "idle", Channel: fakeChannel{"busy": &busy}, DownHosts: noneDown}

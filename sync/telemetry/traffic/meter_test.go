@@ -19,33 +19,24 @@ var (
 
 func atSecond(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 
-// encodeRecord encodes one record of the proxy's traffic report: the traffic of one route in one second, with 1000 bytes sent. The
-// successful requests took 10 to 25 ms, and the errors took 10 to 30 s.
-func encodeRecord(second int, host model.HostName, requests, serverErrors uint32) []byte {
+// recordWords is a record of the proxy's traffic report without its label: the traffic of one route in one second.
+type recordWords [recordBytes / bytesPerWord]uint32
+
+func (words recordWords) encode(second int, host model.HostName) []byte {
 	label := AppendLabel(nil, host, shop)
-	// A record is an array of 32-bit words, followed by the label that identifies the route.
-	words := [recordBytes / bytesPerWord]uint32{
-		wordUnixTime:     uint32(atSecond(second).Unix()),
-		wordLabelLength:  uint32(len(label)),
-		wordRequests:     requests,
-		wordServerErrors: serverErrors,
-		wordBytesSent:    math.Float32bits(1000),
-	}
-	const bucket10To25Ms = 2
-	histogram := words[wordFirstBucket:]
-	histogram[bucket10To25Ms] = requests - serverErrors
-	histogram[basicBuckets-1] = serverErrors
+	words[wordUnixTime], words[wordLabelLength] = uint32(atSecond(second).Unix()), uint32(len(label))
 	b, _ := binary.Append(nil, binary.NativeEndian, words)
 	return append(b, label...)
 }
 
-// encodeLongRecord encodes the record that says how many requests of the preceding one took up to 120 s, up to 600 s, and longer.
-func encodeLongRecord(second int, host model.HostName, long longCounts) []byte {
-	label, _ := binary.Append([]byte{longMark}, binary.NativeEndian, long)
-	label = AppendLabel(label, host, shop)
-	words := [recordBytes / bytesPerWord]uint32{wordUnixTime: uint32(atSecond(second).Unix()), wordLabelLength: uint32(len(label))}
-	b, _ := binary.Append(nil, binary.NativeEndian, words)
-	return append(b, label...)
+const bucket10To25Ms, bucket10To30s = 2, 11
+
+// encodeRecord encodes a record with 1000 bytes sent. The successful requests took 10 to 25 ms, and the errors took 10 to 30 s.
+func encodeRecord(second int, host model.HostName, requests, serverErrors uint32) []byte {
+	return recordWords{
+		wordRequests: requests, wordServerErrors: serverErrors, wordBytesSent: math.Float32bits(1000),
+		wordFirstBucket + bucket10To25Ms: requests - serverErrors, wordFirstBucket + bucket10To30s: serverErrors,
+	}.encode(second, host)
 }
 
 // Two routes get requests for 20 seconds. Then one poll of the proxy fails. The current figures cover a window of the last 40 seconds, so

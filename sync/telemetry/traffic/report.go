@@ -10,7 +10,7 @@ import (
 // queue is nearly full.
 const overflowLabel = "\x01"
 
-// A report is a sequence of records, each with the traffic of one route in one second. A record consists of the struct headgate_traffic
+// A report is a sequence of records, each with the traffic of one route in one second. A record consists of the struct Record
 // of traffic.lua, followed by the label that identifies the route. These are the indexes of the struct's 32-bit words.
 const (
 	wordUnixTime = iota
@@ -18,32 +18,23 @@ const (
 	wordRequests
 	wordClientErrors
 	wordServerErrors
+	wordOwnRedirects  // permanent redirects that no pod has sent
 	wordBytesReceived // a float32
 	wordBytesSent     // a float32
-	wordFirstBucket   // the start of the histogram of request durations, which has basicBuckets words
+	wordFirstBucket   // the start of the histogram of request durations, which has a word for each bucket
 )
 
 const bytesPerWord = 4
 
-// A record with requests of more than 30 s is followed by an empty one. Its label consists of longMark, a word for each long bucket, and
-// the label of the route.
-const (
-	longMark        = '\x02'
-	longPrefixBytes = 1 + bytesPerWord*longBuckets
-)
-
-// An empty record with this label precedes a route whose only responses below 500 are the proxy's own permanent redirects.
-const redirectsLabel = "\x03"
-
 // recordBytes is the size of a record without its label.
-const recordBytes = bytesPerWord * (wordFirstBucket + basicBuckets)
+const recordBytes = bytesPerWord * (wordFirstBucket + buckets)
 
 var errTruncatedReport = errors.New("the proxy's traffic report is truncated")
 
-// The arguments of visit are valid only during that call. hasSuccess is set if a response was neither a 5xx nor such a redirect.
+// The arguments of visit are valid only during that call. hasSuccess is set if a response was neither a 5xx nor one of the proxy's own
+// redirects.
 func decodeReport(report []byte, visit func(second uint32, label []byte, c *counts, hasSuccess bool)) error {
 	var c counts
-	hasOnlyRedirects := false
 	word := func(i int) uint32 { return binary.NativeEndian.Uint32(report[bytesPerWord*i:]) }
 	for len(report) > 0 {
 		if len(report) < recordBytes || len(report)-recordBytes < int(word(wordLabelLength)) {
@@ -58,19 +49,7 @@ func decodeReport(report []byte, visit func(second uint32, label []byte, c *coun
 			c.Durations[i] = word(wordFirstBucket + i)
 		}
 		end := recordBytes + int(word(wordLabelLength))
-		label := report[recordBytes:end]
-		c.LongDurations = longCounts{}
-		if len(label) >= longPrefixBytes && label[0] == longMark {
-			for i := range c.LongDurations {
-				c.LongDurations[i] = binary.NativeEndian.Uint32(label[1+bytesPerWord*i:])
-			}
-			label = label[longPrefixBytes:]
-		}
-		isMark := string(label) == redirectsLabel
-		if !isMark {
-			visit(word(wordUnixTime), label, &c, c.Requests > c.Errors && !hasOnlyRedirects)
-		}
-		hasOnlyRedirects = isMark
+		visit(word(wordUnixTime), report[recordBytes:end], &c, c.Requests > c.Errors+word(wordOwnRedirects))
 		report = report[end:]
 	}
 	return nil

@@ -2,11 +2,9 @@ package traffic
 
 import (
 	"context"
-	"encoding/json"
 	"log/slog"
 	"time"
 
-	"headgate/internal/statefile"
 	"headgate/internal/tick"
 )
 
@@ -57,33 +55,4 @@ func (m *Meter) Run(ctx context.Context, c Config) error {
 			m.endStreaksIfVIPsLeft(func() (int, int) { return c.CountVIPs(ctx) })
 		}
 	}
-}
-
-func (m *Meter) save(file string) error {
-	m.mu.RLock()
-	text, err := json.Marshal(&m.hour)
-	m.mu.RUnlock()
-	if err != nil {
-		return err
-	}
-	return statefile.Write(file, text, 0o640)
-}
-
-func (m *Meter) load(file string, now time.Time) {
-	steps, _ := statefile.Load(file, statefile.JSON[[]step]) // lost statistics are not worth a warning
-	if steps == nil {
-		return
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.advanceWindow(now)
-	for _, s := range steps {
-		if stepOf(now)-s.Number <= hourSteps {
-			slot := ring(m.hour[:]).getOrReset(s.Number)
-			*slot = s.Counts
-		}
-	}
-	// The restored steps cover the window, so act as if measuring had begun one full window ago.
-	m.measuredSeconds = windowSteps * stepSeconds
-	m.measuringSince = m.polledAt.Add(-windowSteps * stepSeconds * time.Second)
 }

@@ -10,13 +10,8 @@ import (
 	"headgate/gateway/model"
 )
 
-const (
-	// basicBuckets is the number of buckets in the histogram of request durations, if all requests above 10 s share the last one.
-	basicBuckets = 12
-	// longBuckets is the number of buckets above 30 s.
-	longBuckets = 3
-	buckets     = basicBuckets + longBuckets
-)
+// buckets is the number of buckets in the histogram of request durations.
+const buckets = 15
 
 // bucketBoundsMs returns the upper bounds of all buckets but the last, in milliseconds. They must match series_store.lua.
 func bucketBoundsMs() [buckets - 1]float64 {
@@ -98,24 +93,19 @@ func AppendLabel(b []byte, host model.HostName, s model.Source) []byte {
 
 // counts holds request counters, the duration histogram, and the bytes received and sent. ClientErrors counts 4xx responses, and Errors 5xx
 // responses. One value covers at most 40 seconds, so 32 bits are enough.
+//
+// Hosts exchange this struct in binary form, and store it. Increase countsFormat whenever it changes.
 type counts struct {
-	basicCounts
-	// LongDurations counts the requests above 30 s again, which are also in the last bucket of Durations. The rest of that bucket counts
-	// as 10 to 30 s, and so do all long requests of a host with release 1.1.
-	LongDurations longCounts `json:"LongDurations,omitzero"`
+	Requests     uint32          `json:"Requests"`
+	ClientErrors uint32          `json:"ClientErrors"`
+	Errors       uint32          `json:"Errors"`
+	Durations    [buckets]uint32 `json:"Durations"`
+	Received     float32         `json:"Received"`
+	Sent         float32         `json:"Sent"`
 }
 
-type longCounts [longBuckets]uint32
-
-// basicCounts cannot change, because hosts of release 1.1 exchange it in binary form.
-type basicCounts struct {
-	Requests     uint32               `json:"Requests"`
-	ClientErrors uint32               `json:"ClientErrors"`
-	Errors       uint32               `json:"Errors"`
-	Durations    [basicBuckets]uint32 `json:"Durations"`
-	Received     float32              `json:"Received"`
-	Sent         float32              `json:"Sent"`
-}
+// countsFormat is the version of counts. Format 1 had no number, and is read as 0.
+const countsFormat = 2
 
 func (c *counts) add(other *counts) {
 	c.Requests += other.Requests
@@ -126,18 +116,6 @@ func (c *counts) add(other *counts) {
 	for i, n := range &other.Durations {
 		c.Durations[i] += n
 	}
-	for i, n := range &other.LongDurations {
-		c.LongDurations[i] += n
-	}
-}
-
-func (c *counts) histogram() (all [buckets]uint32) {
-	copy(all[:], c.Durations[:])
-	for i, n := range &c.LongDurations {
-		all[basicBuckets+i] = min(n, all[basicBuckets-1])
-		all[basicBuckets-1] -= all[basicBuckets+i]
-	}
-	return all
 }
 
 func (c *counts) figures(seconds float64) Figures {
@@ -164,9 +142,8 @@ func (c *counts) quantile(q float64) float64 {
 		return 0
 	}
 	var lowerBound float64
-	histogram := c.histogram()
 	for i, upperBound := range bucketBoundsMs() {
-		n := float64(histogram[i])
+		n := float64(c.Durations[i])
 		if rank <= n {
 			interpolated := lowerBound + (upperBound-lowerBound)*rank/n // assumes that the durations are spread evenly over the bucket
 			return round(interpolated, 10)

@@ -1,7 +1,6 @@
 package traffic
 
 import (
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"testing"
@@ -19,8 +18,7 @@ func servesOfTwoVIPs(counts ...int) func(*Meter, int) {
 func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 	const pause = 120 // seconds between two requests
 	label := string(AppendLabel(nil, "a.test", shop))
-	redirectsMark, _ := binary.Append(nil, binary.NativeEndian, [recordBytes / bytesPerWord]uint32{wordLabelLength: 1})
-	redirectsMark = append(redirectsMark, redirectsLabel...)
+	redirect := recordWords{wordRequests: 1, wordOwnRedirects: 1}
 	for name, c := range map[string]struct {
 		reason   string
 		requests int
@@ -42,10 +40,10 @@ func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 			m.Add(atSecond(second+2), encodeRecord(second+2, "b.test", 1, 0))
 		}},
 		"a redirect to HTTPS": {reason: "connection-refused", requests: 5, want: true, then: func(m *Meter, second int) {
-			m.Add(atSecond(second+2), slices.Concat(redirectsMark, encodeRecord(second+2, "a.test", 1, 0)))
+			m.Add(atSecond(second+2), redirect.encode(second+2, "a.test"))
 		}},
 		"a redirect elsewhere": {reason: "connection-refused", requests: 5, then: func(m *Meter, second int) {
-			m.Add(atSecond(second+2), slices.Concat(redirectsMark, encodeRecord(second+2, "b.test", 1, 0), encodeRecord(second+2, "a.test", 1, 0)))
+			m.Add(atSecond(second+2), slices.Concat(redirect.encode(second+2, "b.test"), encodeRecord(second+2, "a.test", 1, 0)))
 		}},
 		"the route is gone": {reason: "connection-refused", requests: 5, then: func(m *Meter, _ int) { m.EndStreak(ParseLabel(label)) }},
 		"nine minutes later": {reason: "connection-refused", requests: 5, want: true, then: func(m *Meter, second int) {

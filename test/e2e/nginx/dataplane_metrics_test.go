@@ -391,7 +391,7 @@ func TestScrapeOfManyHosts_Integration(t *testing.T) {
 	}
 	p.eventually("the metrics list all hosts", func() error {
 		response := p.mustCallControl(http.MethodGet, "/v1/metrics", nil, nil)
-		if n := strings.Count(response.Body, "#route\t"); n < hosts { // the compact report has one such line for each route
+		if n := strings.Count(response.Body, "#route/2\t"); n < hosts { // the compact report has one such line for each route
 			return fmt.Errorf("%d hosts", n)
 		}
 		// The report's last line must say that no count was dropped.

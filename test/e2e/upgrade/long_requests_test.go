@@ -49,7 +49,8 @@ func (w counterWatch) await(t *testing.T, bound string, want int) {
 }
 
 // Each daemon's workers finish a long request after the next daemon has replaced them. nginx's clock jumps, so that the requests take
-// a minute. HEADGATE_TEST_FIRST_HOST makes this test an upgrade, the way back, and a second upgrade.
+// a minute. HEADGATE_TEST_FIRST_HOST makes this test an upgrade, the way back, and a second upgrade. The releases keep
+// their series in different formats, so each of these steps restarts the counters, and the old workers' requests must stay out of them.
 func TestNoCounterFallsWhileOldWorkersFinishLongRequests(t *testing.T) {
 	t.Parallel()
 	finish := make(chan struct{})
@@ -66,31 +67,36 @@ func TestNoCounterFallsWhileOldWorkersFinishLongRequests(t *testing.T) {
 	master := g.Settle(t).Proxy.MasterPID
 
 	watch := counterWatch{g: g, highest: map[string]float64{}}
-	finished, inLongBucket := 0, 0
+	counted := 0
 	// begin returns a function that ends the request, and waits until it is counted.
 	begin := func() func() {
-		hasLongBuckets := g.Binary == product.Binary()
+		startedBy := g.Binary
 		response := g.HTTPClient().Open(t, httpclient.Request{URL: "http://slow/"})
 		return func() {
 			t.Helper()
 			clock.Jump(t, time.Minute)
 			finish <- struct{}{}
 			product.Must(t, httpclient.Read(response).Expect(http.StatusOK))
-			finished++
-			if hasLongBuckets {
-				inLongBucket++
+			if startedBy == g.Binary {
+				counted++
+				watch.await(t, "+Inf", counted)
 			}
-			watch.await(t, "+Inf", finished)
 		}
 	}
 	begin()()
 	for i, binary := range []string{product.Binary(), first, product.Binary()} {
 		endInOldWorker := begin()
 		g.Kill() // unlike Stop, this leaves the proxy running
+		if binary != g.Binary {
+			counted = 0
+			clear(watch.highest)
+		}
 		g.Binary = binary
 		g.Configure(fmt.Sprintf("clientBodyTimeout: %ds", 40+i)) // forces a reload even between two daemons of one release
 		g.Start()
-		watch.await(t, "+Inf", finished)
+		if counted > 0 {
+			watch.await(t, "+Inf", counted)
+		}
 		if now := g.Settle(t).Proxy.MasterPID; now != master {
 			t.Fatalf("the master has changed from %d to %d", master, now)
 		}
@@ -98,5 +104,8 @@ func TestNoCounterFallsWhileOldWorkersFinishLongRequests(t *testing.T) {
 		begin()()
 	}
 	watch.await(t, "30", 0)
-	watch.await(t, "120", inLongBucket)
+	watch.await(t, "120", counted)
+	if scrape := g.Scrape(t.Context()).Body; !strings.Contains(scrape, "\nheadgate_proxy_metrics_dropped_total 0\n") {
+		t.Error("the old workers have made the dict look full")
+	}
 }
