@@ -20,7 +20,8 @@ const (
 	Local     Role = "local"   // connected through the daemon's Unix socket; may also issue credentials
 )
 
-func (r Role) includes(other Role) bool {
+// Includes reports whether r has all rights of the other role.
+func (r Role) Includes(other Role) bool {
 	order := []Role{Anonymous, Metrics, Viewer, Admin, Local}
 	return slices.Index(order, r) >= slices.Index(order, other)
 }

@@ -106,7 +106,7 @@ func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in
 func (o Operation) authorizeAndParse(r *http.Request, caller Caller, input reflect.Value) error {
 	// Parse first, so that the audit trail shows the parameters of a denied request too.
 	parseErr := o.Input.parseParameters(r, input)
-	if !caller.Role.includes(o.RequiredRole) {
+	if !caller.Role.Includes(o.RequiredRole) {
 		return o.accessDeniedError(caller)
 	}
 	return parseErr

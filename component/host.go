@@ -23,6 +23,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/manifeststore"
+	"headgate/sync/telemetry/clients"
 	"headgate/sync/telemetry/traffic"
 )
 
@@ -71,6 +72,7 @@ type Host struct {
 	// Validator asks nginx whether it would accept a regular expression or a setting.
 	Validator admission.Proxy
 	Traffic   *traffic.Meter
+	Clients   *clients.Store
 	Metrics   *admin.Metrics
 	Tokens    *auth.Keyring
 }

@@ -17,7 +17,6 @@ import (
 	"headgate/component/servedstate"
 	"headgate/component/webhook"
 	"headgate/sync/nginx/statelog"
-	"headgate/sync/telemetry/traffic"
 	"headgate/vip/served"
 )
 
@@ -25,12 +24,12 @@ import (
 type components struct {
 	all *component.Set
 
-	acme         *acme.Manager        // nil while ACME is off
-	clusters     *clusters.Manager    // nil in a temporary gateway
-	home         *home.Coordinator    // nil if objects come from files
-	servedState  *servedstate.Monitor // compares this host with the others; nil in a temporary gateway
-	quarantine   *quarantine.Guard
-	groupTraffic *traffic.Group
+	acme        *acme.Manager        // nil while ACME is off
+	clusters    *clusters.Manager    // nil in a temporary gateway
+	home        *home.Coordinator    // nil if objects come from files
+	servedState *servedstate.Monitor // compares this host with the others; nil in a temporary gateway
+	quarantine  *quarantine.Guard
+	statistics  groupsync.Statistics
 
 	// servesACME is true if snapshots contain certificates from ACME. Stored certificates are served even while ACME is off.
 	servesACME bool
@@ -43,7 +42,7 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 	clustersComponent, clusterManager := clusters.Component(host)
 	homeComponent, homeCoordinator := home.Component(host, homeDependencies(inputs, clusterManager, getSyncer))
 	acmeComponent, acmeManager := acme.Component(host)
-	groupComponent, groupTraffic := groupsync.Component(host)
+	groupComponent, statistics := groupsync.Component(host)
 	servedStateComponent, servedStateMonitor := servedstate.Component(host, servedStateAccess(inputs, getSyncer), clusterManager)
 	quarantineGuard := quarantine.New(host, quarantineAccess(inputs, stateLog, clusterManager))
 	return &components{
@@ -64,13 +63,13 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 			proxyupdate.Component(host),
 			controlPlaneCredentials(host),
 		),
-		acme:         acmeManager,
-		clusters:     clusterManager,
-		home:         homeCoordinator,
-		servedState:  servedStateMonitor,
-		quarantine:   quarantineGuard,
-		groupTraffic: groupTraffic,
-		servesACME:   acmeComponent.Layer != nil,
+		acme:        acmeManager,
+		clusters:    clusterManager,
+		home:        homeCoordinator,
+		servedState: servedStateMonitor,
+		quarantine:  quarantineGuard,
+		statistics:  statistics,
+		servesACME:  acmeComponent.Layer != nil,
 	}
 }
 

@@ -126,6 +126,7 @@ func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 		ForwardingStats:  d.plane.kernel.FetchStats,
 		Validator:        d.plane.validator(),
 		Traffic:          &d.telemetry.traffic,
+		Clients:          &d.telemetry.clients,
 		Metrics:          d.telemetry.metrics,
 		Tokens:           tokens,
 	}

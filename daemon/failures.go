@@ -60,7 +60,7 @@ func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.C
 		fetching.Go(func() {
 			const allHosts = ""
 			// The error is ignored, because only a query for one particular host can fail.
-			groupTraffic, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, allHosts)
+			groupTraffic, _ = rp.components.statistics.Traffic.Traffic(ctx, maxFailingRoutes, allHosts)
 		})
 	}
 	s := localStatus(ctx)

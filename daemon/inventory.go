@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"headgate/api"
 	"headgate/gateway/model"
@@ -12,6 +13,7 @@ import (
 	"headgate/ops/certificates"
 	"headgate/ops/changes"
 	"headgate/ops/routes"
+	"headgate/sync/telemetry/traffic"
 )
 
 func (srv *apiServer) inventoryOperations() []api.Operation {
@@ -71,7 +73,7 @@ type routeQuery struct {
 	Object   string `query:"object" doc:"namespace/name, where several objects have the same match."`
 }
 
-func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail, error) {
+func (srv *apiServer) getRoute(ctx context.Context, in routeQuery) (routes.Detail, error) {
 	table, hasSettings := srv.reporter.routeTable()
 	pathType := cmp.Or(model.PathType(in.Type), model.PathPrefix)
 	hit, found := table.Find(routes.Route{
@@ -89,6 +91,9 @@ func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail,
 	if hasSettings {
 		detail.Settings = table.Settings(hit, srv.env.defaultMaxBodyBytes())
 	}
+	detail.Queues = slices.DeleteFunc(srv.components.statistics.Queues.Local(ctx), func(q traffic.Queue) bool {
+		return !slices.ContainsFunc(detail.Route.Backends, func(b routes.Backend) bool { return b.Upstream == q.Upstream })
+	})
 	return detail, nil
 }
 

@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"sync"
 	"time"
 
 	"headgate/api"
 	"headgate/api/vipclient"
 	"headgate/ops/connections"
 	"headgate/ops/overview"
+	"headgate/sync/telemetry/clients"
+	"headgate/sync/telemetry/traffic"
 )
 
 const (
@@ -31,6 +34,8 @@ func (srv *apiServer) overviewOperations() []api.Operation {
 		api.Poll("overview", summary, overviewInterval, func(ctx context.Context) (overview.Overview, error) {
 			return srv.overview(ctx, overviewQuery{})
 		}),
+		api.Read("getClients", "GET /clients", "The busiest addresses, networks, user agents and paths, as `headgate top --clients`. "+
+			"A viewer gets only the first segment of each path.", srv.busiestClients),
 		api.Read("getVIPOwners", "GET /vips/owners", "The owner and candidates of each VIP, and the last moves with their reasons.",
 			func(ctx context.Context, _ api.None) (overview.VIPs, error) {
 				return srv.plane.groupStatus(ctx).Owners(), nil
@@ -43,7 +48,11 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "routes: %d is out of range: write 1 to %d", q.Routes, maxRoutes)
 	}
 	routeCount := cmp.Or(q.Routes, defaultRoutes)
-	groupTraffic, err := srv.components.groupTraffic.Traffic(ctx, routeCount, q.Host)
+	var queues []traffic.Queue
+	var fetching sync.WaitGroup // A hung host delays both calls, so they run side by side.
+	fetching.Go(func() { queues = srv.components.statistics.Queues.Longest(ctx, q.Host) })
+	groupTraffic, err := srv.components.statistics.Traffic.Traffic(ctx, routeCount, q.Host)
+	fetching.Wait()
 	if err != nil {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "host: %v", err)
 	}
@@ -58,10 +67,34 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: group, OpenConnections: openConnections,
 		Traffic:         srv.telemetry.traffic.Traffic(routeCount), // of this host only
 		GroupTraffic:    groupTraffic,
+		Queues:          queues,
 		RejectionReason: srv.reporter.whyClosed,
 		Upstreams:       srv.syncer.upstreams(),
 		Leases:          srv.syncer.leases(),
 	}), nil
+}
+
+type clientsQuery struct {
+	Route   string `query:"route" doc:"A hostname, or namespace/name of an Ingress, a route or a Service. Several words must all fit."`
+	Service string `query:"service" doc:"Only the requests for this Service, as namespace/name."`
+	Minutes int    `query:"minutes" doc:"1 (the default) or 10."`
+	By      string `query:"by" doc:"requests (the default), or time for the time at the pods."`
+	Host    string `query:"host" doc:"Only the requests of this host of the group."`
+}
+
+func (srv *apiServer) busiestClients(ctx context.Context, in clientsQuery) (clients.Report, error) {
+	query := clients.Query{
+		Route: in.Route, Service: in.Service, Minutes: cmp.Or(in.Minutes, 1), By: cmp.Or(clients.Measure(in.By), clients.ByRequests),
+		WholePaths: api.ExchangeOf(ctx).Caller.Role.Includes(api.Admin), // The path of a webhook can be its secret.
+	}
+	if err := query.Validate(); err != nil {
+		return clients.Report{}, withStatus(http.StatusBadRequest, err)
+	}
+	report, err := srv.components.statistics.Clients.Report(ctx, query, in.Host)
+	if err != nil {
+		return report, api.Errorf(http.StatusBadRequest, "host: %v", err)
+	}
+	return report, nil
 }
 
 func (dp *dataPlane) groupStatus(ctx context.Context) overview.Group {

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"time"
 
 	"headgate/api/admin"
 	"headgate/sync/reconcile"
+	"headgate/sync/telemetry/clients"
 	"headgate/sync/telemetry/tracing"
 	"headgate/sync/telemetry/traffic"
 )
@@ -17,6 +19,7 @@ type telemetry struct {
 
 	metrics *admin.Metrics
 	traffic traffic.Meter
+	clients clients.Store
 	traces  *tracing.Exporter
 }
 
@@ -38,10 +41,21 @@ func (tm *telemetry) meterTraffic(ctx context.Context) error {
 		File: filepath.Join(tm.env.config.RuntimeDir, "admin", "traffic.json"), Log: tm.env.log.With("component", "traffic"),
 		FetchFailures: tm.plane.control.TakeFailures,
 		FetchReport: func(ctx context.Context) ([]byte, error) {
-			if !tm.env.active.Load().options.Settings.RequestMetrics {
-				return nil, errors.New("requests are not counted: set metrics.requests to true, and metrics.listen to an address")
+			report, err := tm.takeTraffic(ctx)
+			var samples []byte
+			samplesErr := err
+			if len(report) > 0 { // without requests there are no samples, so an idle host saves the call
+				samples, samplesErr = tm.plane.control.TakeClientSamples(ctx)
 			}
-			return tm.plane.control.TakeTraffic(ctx)
+			tm.clients.Add(time.Now(), samples, samplesErr)
+			return report, err
 		},
 	})
+}
+
+func (tm *telemetry) takeTraffic(ctx context.Context) ([]byte, error) {
+	if !tm.env.active.Load().options.Settings.RequestMetrics {
+		return nil, errors.New("requests are not counted: set metrics.requests to true, and metrics.listen to an address")
+	}
+	return tm.plane.control.TakeTraffic(ctx)
 }

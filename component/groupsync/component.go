@@ -1,21 +1,24 @@
 // Package groupsync is the component that makes the hosts of a group act as one gateway. It connects four protocols to the daemon:
 // group/replication shares rate limits and sessions, group/drift finds differences between the hosts, group/missingfiles
-// finds the files that a new host lacks, and sync/telemetry/traffic adds up the traffic. See docs/design/group.md.
+// finds the files that a new host lacks, and sync/telemetry adds up the traffic. See docs/design/group.md.
 package groupsync
 
 import (
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"headgate/api/admin"
 	"headgate/api/vipclient"
 	"headgate/component"
 	"headgate/config"
+	"headgate/gateway/model"
 	"headgate/group/drift"
 	"headgate/group/gossip"
 	"headgate/group/missingfiles"
 	"headgate/group/replication"
+	"headgate/sync/telemetry/clients"
 	"headgate/sync/telemetry/traffic"
 )
 
@@ -24,12 +27,24 @@ const (
 	replicationTopic gossip.Topic = "records"
 	driftTopic       gossip.Topic = "summary"
 	trafficTopic     gossip.Topic = "traffic"
+	clientsTopic     gossip.Topic = "clients"
+	queuesTopic      gossip.Topic = "queues"
 	filesTopic       gossip.Topic = "files"
 )
 
+// proxyTimeout keeps a hung proxy from blocking the pages that show queues.
+const proxyTimeout = time.Second
+
+// Statistics add up the figures of all hosts.
+type Statistics struct {
+	Traffic *traffic.Group
+	Clients *clients.Group
+	Queues  *traffic.Queues
+}
+
 // Component returns the background tasks, message handlers and status of the four protocols. The component also runs on a single host,
-// because a reload can add that host to a group. The second result adds up the traffic of all hosts.
-func Component(h *component.Host) (component.Component, *traffic.Group) {
+// because a reload can add that host to a group.
+func Component(h *component.Host) (component.Component, Statistics) {
 	replicator := replication.New(replication.Config{
 		Host:               h.Name,
 		Channel:            h.Channel(replicationTopic),
@@ -55,6 +70,14 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 		Meter: h.Traffic, Host: h.Name, Channel: h.Channel(trafficTopic),
 		DownHosts: func(ctx context.Context) map[string]time.Time { return downHosts(ctx, h) },
 	}
+	statistics := Statistics{
+		Traffic: groupTraffic,
+		Clients: &clients.Group{Store: h.Clients, Host: h.Name, Channel: h.Channel(clientsTopic)},
+		Queues: &traffic.Queues{
+			Host: h.Name, Channel: h.Channel(queuesTopic),
+			Local: func(ctx context.Context) []traffic.Queue { return localQueues(ctx, h) },
+		},
+	}
 	return component.Component{
 		Name:    "group",
 		Tasks:   []component.Task{{Run: replicator.Run}, {Run: comparer.Run}, {Start: files.Start, Run: files.Run}},
@@ -73,9 +96,28 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 			replicationTopic: replicator.Handler(),
 			driftTopic:       comparer.Handler(),
 			trafficTopic:     groupTraffic.Handler(),
+			clientsTopic:     statistics.Clients.Handler(),
+			queuesTopic:      statistics.Queues.Handler(),
 			filesTopic:       files.Handler(),
 		},
-	}, groupTraffic
+	}, statistics
+}
+
+// The proxy describes all upstreams in use, which is costly on a large site. So it is asked only if a Service has a queue.
+func localQueues(ctx context.Context, h *component.Host) (queues []traffic.Queue) {
+	built := h.LoopStatus().Result
+	if built == nil || !slices.ContainsFunc(built.Model.Upstreams.Slice(), func(u *model.Upstream) bool { return u.Limits.Queue > 0 }) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, proxyTimeout)
+	defer cancel()
+	overview, _ := h.Proxy.Overview(ctx) // A proxy that does not respond is reported elsewhere.
+	for _, u := range overview.Upstreams {
+		if u.Queued > 0 {
+			queues = append(queues, traffic.Queue{Upstream: model.UpstreamID(u.Upstream), Queued: u.Queued})
+		}
+	}
+	return queues
 }
 
 func mayHaveGroupLimits(h *component.Host) bool {

@@ -159,7 +159,7 @@ func limitReasons() []Description {
 		{
 			Reason: "backend-busy", Class: Fault, Statuses: "503", AboutBackend: true,
 			Explanation: "the Service has reached its limit of concurrent requests",
-			Advice:      "Add pods, or raise the annotation headgate.io/max-requests, max-requests-per-peer or queue.",
+			Advice:      seeClients + "Add pods, or raise the annotation headgate.io/max-requests, max-requests-per-peer or queue.",
 		},
 		{
 			Reason: "breaker-open", Class: Fault, Statuses: "503", AboutBackend: true,
@@ -216,12 +216,12 @@ func backendReasons() []Description {
 		{
 			Reason: "endpoint-timeout", Class: Fault, Statuses: "504", AboutBackend: true,
 			Explanation: "the pods do not respond in time",
-			Advice:      "Read the pods' logs, or raise the annotation proxy-read-timeout or timeouts of the HTTPRoute.",
+			Advice:      seeClients + "Read the pods' logs, or raise the annotation proxy-read-timeout or timeouts of the HTTPRoute.",
 		},
 		{
 			Reason: "client-gave-up", Class: Refusal, Statuses: "499", AboutBackend: true,
 			Explanation: "the client left after waiting more than a second for the pods to respond",
-			Advice:      "Find out why the application is slow, or raise the client's timeout.",
+			Advice:      seeClients + "Find out why the application is slow, or raise the client's timeout.",
 		},
 		{
 			Reason: "invalid-response", Class: Fault, Statuses: "502", AboutBackend: true,
@@ -266,7 +266,7 @@ func hostReasons() []Description {
 		{
 			Reason: "overloaded", Class: Fault, Statuses: "503",
 			Explanation: "the proxy is short of connections or of memory for HTTP/3 uploads, and this Service uses too much",
-			Advice:      "Find out why the Service is slow, or raise proxy.workerConnections.",
+			Advice:      seeClients + "Find out why the Service is slow, or raise proxy.workerConnections.",
 		},
 		{
 			Reason: "no-body-space", Class: Fault, Statuses: "507",
@@ -290,3 +290,6 @@ func hostReasons() []Description {
 		},
 	}
 }
+
+// seeClients begins the advice for a full or slow Service, because more capacity does not help against a crawler.
+const seeClients = "`headgate top --clients` shows who causes the load. "

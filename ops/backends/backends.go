@@ -31,6 +31,8 @@ type Upstream struct {
 	Ejected  int    `json:"ejected"`
 	InFlight int    `json:"inFlight"`
 	Panic    bool   `json:"panic"` // too few peers are usable, so the proxy also uses failed ones
+	// Queued is the number of requests that wait for a peer.
+	Queued int `json:"queued,omitempty"`
 	// InFlightUnknown is true if the proxy does not count the requests in flight, or has not reported the upstream. InFlight is then 0.
 	InFlightUnknown bool `json:"inFlightUnknown,omitempty"`
 	// FailureReason is the most frequent fault of the last half minute, if there was any.
@@ -78,6 +80,7 @@ func ListAll(ctx context.Context, proxy Proxy, configured []*model.Upstream) (Li
 		summary.Ejected = live.Ejected
 		summary.InFlight = live.InFlight
 		summary.InFlightUnknown = live.InFlightUnknown || !isReported
+		summary.Queued = live.Queued
 		summary.Panic = live.Panic
 		summary.FailureReason = live.FailureReason
 		out.Upstreams = append(out.Upstreams, summary)

@@ -67,8 +67,8 @@ type Service struct {
 	Problems   []admin.Problem `json:"problems,omitempty"`
 }
 
-// ListWorstFirst lists all upstreams: first those without a usable peer, then those with some unusable peers, then the rest. If the
-// proxy does not respond, load and ejections are 0.
+// ListWorstFirst lists all upstreams: first those without a usable peer, then those with unusable peers or waiting requests, then the
+// rest. If the proxy does not respond, load and ejections are 0.
 func ListWorstFirst(ctx context.Context, proxy Proxy, configured []*model.Upstream) []Upstream {
 	list, err := ListAll(ctx, proxy, configured)
 	if err != nil {
@@ -85,7 +85,7 @@ func (u Upstream) severity() int {
 	if u.Panic || allPeersDown {
 		return 2
 	}
-	if u.Down+u.Ejected > 0 {
+	if u.Down+u.Ejected+u.Queued > 0 {
 		return 1
 	}
 	return 0

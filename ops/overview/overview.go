@@ -32,6 +32,7 @@ type Facts struct {
 	Leases []ipam.Lease
 	// GroupTraffic is the combined traffic of all hosts. It may be nil.
 	GroupTraffic *traffic.GroupTraffic
+	Queues       []traffic.Queue
 	// OpenConnections is set while this host is drained, if they can be counted.
 	OpenConnections *int
 	// RejectionReason returns the reason why the gateway itself rejects requests on a route, or "" if it does not.
@@ -63,6 +64,7 @@ func Of(f Facts) Overview {
 		Resources:    status.Resources,
 		Traffic:      f.Traffic,
 		GroupTraffic: f.GroupTraffic,
+		Queues:       f.Queues,
 		VIPs:         f.Group.describeVIPs(shownVIPs),
 		MoreVIPs:     len(allVIPs) - len(shownVIPs),
 	}

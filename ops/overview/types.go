@@ -38,6 +38,8 @@ type Overview struct {
 	// Traffic covers only this host. GroupTraffic covers all hosts, and is omitted while no other host is known.
 	Traffic      traffic.Traffic       `json:"traffic"`
 	GroupTraffic *traffic.GroupTraffic `json:"groupTraffic,omitempty"`
+	// Queues has the 20 longest queues of the group, or of the host to which GroupTraffic is restricted.
+	Queues []traffic.Queue `json:"queues,omitempty"`
 }
 
 // Severity is "critical" if clients are affected, else "warning".

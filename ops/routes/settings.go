@@ -22,6 +22,8 @@ type Detail struct {
 	Settings    []Setting           `json:"settings,omitempty"`
 	// Failures says why requests of the route have failed on this host in the last five minutes.
 	Failures []failure.Summary `json:"failures,omitempty"`
+	// Queues has those of the route's Service ports at which requests wait on this host, also requests of other routes.
+	Queues []traffic.Queue `json:"queues,omitempty"`
 }
 
 // Setting is one setting of a route. Its name is the annotation that sets it, such as "proxy-body-size", as in `headgate diff`.

@@ -462,6 +462,20 @@ export interface Operations {
     body: undefined;
     response: OverviewOverview;
   };
+  /** The busiest addresses, networks, user agents and paths, as `headgate top --clients`. A viewer gets only the first segment of each path. */
+  getClients: {
+    method: "GET";
+    path: "/clients";
+    query: {
+      route?: string;
+      service?: string;
+      minutes?: number;
+      by?: string;
+      host?: string;
+    };
+    body: undefined;
+    response: ClientsReport;
+  };
   /** The owner and candidates of each VIP, and the last moves with their reasons. */
   getVIPOwners: {
     method: "GET";
@@ -1011,6 +1025,33 @@ export interface ChangesEntryPage {
   items: ChangesEntry[];
   total: number;
   next?: number;
+}
+
+export interface ClientsEntry {
+  name: string;
+  requestShare: number;
+  timeShare: number;
+}
+
+export interface ClientsHost {
+  name: string;
+  unavailable?: string;
+}
+
+export interface ClientsReport {
+  windowSeconds: number;
+  requests: number;
+  podSeconds: number;
+  addresses: ClientsEntry[] | null;
+  networks: ClientsEntry[] | null;
+  userAgents: ClientsEntry[] | null;
+  paths: ClientsEntry[] | null;
+  hosts: ClientsHost[] | null;
+  route?: string;
+  service?: string;
+  minutes: number;
+  by: string;
+  wholePaths: boolean;
 }
 
 export interface ClustersDetails {
@@ -1587,6 +1628,7 @@ export interface OverviewOverview {
   moreVips: number;
   traffic: TrafficTraffic;
   groupTraffic?: TrafficGroupTraffic;
+  queues?: TrafficQueue[];
 }
 
 export interface OverviewVIP {
@@ -1680,6 +1722,7 @@ export interface PeersUpstream {
   ejected: number;
   inFlight: number;
   panic: boolean;
+  queued?: number;
   inFlightUnknown?: boolean;
   failureReason?: string;
   clusters?: LuapushClusterShare[];
@@ -1906,6 +1949,7 @@ export interface RoutesDetail {
   checks?: RoutesCheck[];
   settings?: RoutesSetting[];
   failures?: FailureSummary[];
+  queues?: TrafficQueue[];
 }
 
 export interface RoutesRoute {
@@ -2119,6 +2163,11 @@ export interface TrafficHostTraffic {
   name: string;
   now: TrafficFigures;
   unavailable?: string;
+}
+
+export interface TrafficQueue {
+  upstream: string;
+  queued: number;
 }
 
 export interface TrafficRouteFigures {

@@ -108,9 +108,9 @@ export class Gateway {
   }
 
   /** Sends a request through the proxy, and returns its status. */
-  request(host: string, path = "/"): Promise<number | undefined> {
+  request(host: string, path = "/", headers: Record<string, string> = {}): Promise<number | undefined> {
     return new Promise((resolve, reject) => {
-      const target = { host: "127.0.0.1", port: 8080 + this.number, path, headers: { host }, agent: false };
+      const target = { host: "127.0.0.1", port: 8080 + this.number, path, headers: { host, ...headers }, agent: false };
       get(target, (response) => resolve(response.resume().statusCode)).on("error", reject);
     });
   }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/internal/units"
 	"headgate/ops/backends"
 	"headgate/sync/nginx/luapush"
 )
@@ -45,6 +46,8 @@ func upstreamNote(u backends.Upstream) string {
 		return "requests fail: " + string(u.FailureReason)
 	case u.Panic:
 		return "most endpoints are down or ejected, so all of them are tried"
+	case u.Queued > 0:
+		return "waiting for an endpoint: " + units.FormatCount(u.Queued, "request")
 	case u.Clusters != nil && u.Down < u.Peers:
 		return formatClusterShares(u.Clusters)
 	case u.Down > 0 && u.Down >= notDraining:

@@ -39,6 +39,7 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 		units.FormatCount(o.Counts.Hostnames, "hostname"), units.FormatCount(o.Counts.Routes, "route"),
 		units.FormatCount(o.Counts.Endpoints, "endpoint"))
 	v.printAttentionItems(table, o)
+	v.printQueues(table, o.Queues)
 	v.printResources(table, o.Resources)
 	shownTraffic := o.Traffic
 	title := ""
@@ -56,7 +57,7 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	v.printHostsAndVIPs(table, o)
 	v.printServices(table)
 	v.printFailures(table, shownTraffic.Failures)
-	v.printRoutes(table, shownTraffic, uncountedHosts)
+	v.printRoutes(table, shownTraffic, o.Queues, uncountedHosts)
 	_ = table.Flush() // writing to a strings.Builder cannot fail
 	return terminal.PrintUnwrapped(w, v.Fit(page.String()))
 }
@@ -95,6 +96,17 @@ func (v TopView) printAttentionItems(w io.Writer, o overview.Overview) {
 	}
 	if n := len(o.Attention) - shown + o.MoreAttention; n > 0 {
 		fmt.Fprintf(w, "and %d more: headgate status\n", n)
+	}
+}
+
+func (v TopView) printQueues(w io.Writer, queues []traffic.Queue) {
+	shown := v.limitRows(len(queues))
+	for _, q := range queues[:shown] {
+		fmt.Fprintf(w, "queue\t%s waiting for %s → headgate top --clients --route %s\n", units.FormatCount(q.Queued, "request"),
+			admin.OneLine(string(q.Upstream)), admin.OneLine(q.Upstream.Service()))
+	}
+	if n := len(queues) - shown; n > 0 {
+		fmt.Fprintf(w, "and %d more: headgate backends\n", n)
 	}
 }
 
@@ -243,7 +255,7 @@ func (v TopView) printServices(w io.Writer) {
 	}
 }
 
-func (v TopView) printRoutes(w io.Writer, t traffic.Traffic, uncountedHosts []string) {
+func (v TopView) printRoutes(w io.Writer, t traffic.Traffic, queues []traffic.Queue, uncountedHosts []string) {
 	routes := t.Busiest
 	if v.Failing {
 		routes = t.Failing
@@ -251,7 +263,8 @@ func (v TopView) printRoutes(w io.Writer, t traffic.Traffic, uncountedHosts []st
 	if len(routes) == 0 {
 		if t.Unavailable == "" {
 			caveat := ifElse(len(uncountedHosts) == 0, "", ", but those of "+strings.Join(uncountedHosts, ", ")+" are not counted")
-			fmt.Fprintf(w, "\nNo %s in the last half minute%s.\n", ifElse(v.Failing, "errors", "requests"), caveat)
+			requests := ifElse(len(queues) > 0, "finished requests", "requests")
+			fmt.Fprintf(w, "\nNo %s in the last half minute%s.\n", ifElse(v.Failing, "errors", requests), caveat)
 		}
 		return
 	}

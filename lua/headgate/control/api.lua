@@ -1,6 +1,7 @@
 --- The HTTP API through which the daemon configures and inspects nginx (docs/design/data-plane.md). It listens on a Unix socket.
 -- Request bodies contain private keys and certificates, so they are never logged or echoed.
 local acme = require "headgate.listener.acme"
+local client_samples = require "headgate.telemetry.client_samples"
 local echo = require "headgate.control.echo"
 local group = require "headgate.control.group"
 local json = require "headgate.control.json"
@@ -125,6 +126,7 @@ function _M.new(deps)
         ["GET /v1/cluster"] = get_cluster,
         -- Each of these calls returns the entries of a queue and removes them from it, which is why the method is POST.
         ["POST /v1/traffic/2"] = outbox.handler(ngx, deps.traffic, traffic.QUEUE_KEY),
+        ["POST /v1/clients/1"] = outbox.handler(ngx, deps.traffic, client_samples.QUEUE_KEY),
         ["POST /v1/failures"] = outbox.handler(ngx, deps.failures),
         ["POST /v1/traces"] = outbox.handler(ngx, deps.traces),
     }

@@ -25,8 +25,8 @@ local DURATION_SLOT, UPSTREAM_TIME_SLOT = series_store.DURATION_SLOT, series_sto
 local ROUTE_SLOTS, CODES_PER_STATUS = series_store.ROUTE_SLOTS, series_store.CODES_PER_STATUS
 local bucket_of = series_store.bucket
 
--- The number of named fields in an entry: label, is_dirty, codes and failures.
-local ENTRY_FIELDS = 4
+-- The number of named fields in an entry: label, is_dirty, requests, codes and failures.
+local ENTRY_FIELDS = 5
 local SWITCHING_PROTOCOLS = 101
 local LOCK_SECONDS = 1
 -- The most attempts to take that lock. They are a millisecond apart, so they outlast the lock of a dead worker.
@@ -56,6 +56,7 @@ local OTHER_METHOD = #series_store.METHODS
 --   peers: provides the counters of upstreams, or nil
 --   exists: function(label), reports whether the route or upstream is still configured
 --   traffic: gets a copy of the flushed counts, and sends it to the daemon for the dashboard (traffic.lua); may be nil
+--   clients: samples the requests (client_samples.lua); may be nil
 --   on_retries: function(upstream_id, count, early_timeouts), gets the retries since the last flush; may be nil
 function _M.new(deps)
     return setmetatable({
@@ -63,7 +64,7 @@ function _M.new(deps)
         is_set = deps.numbers.is_non_empty, handover = deps.handover, now = deps.now, age = deps.age,
         bytes_sent = deps.fields.bytes_sent, response_time = deps.fields.response_time,
         yield = deps.yield, block = deps.block, peers = deps.peers, exists = deps.exists, traffic = deps.traffic,
-        on_retries = deps.on_retries,
+        clients = deps.clients, on_retries = deps.on_retries,
         entries = {},
         entry_pool = {},
         dirty_entries = {}, dirty_count = 0,
@@ -86,6 +87,7 @@ local function new_entry(slots)
     local entry = new_table(slots, ENTRY_FIELDS)
     entry.codes = {}
     entry.is_dirty = false
+    entry.requests = 0
     entry.label = ""
     for i = 1, slots do
         entry[i] = 0
@@ -171,6 +173,7 @@ function _M:count(status, reason)
     codes[code] = (codes[code] or 0) + 1
     entry[RECEIVED_SLOT] = entry[RECEIVED_SLOT] + (get_integer("request_length") or 0)
     entry[SENT_SLOT] = entry[SENT_SLOT] + (self.bytes_sent() or get_integer("bytes_sent") or 0)
+    local upstream_seconds
     -- The lifetime of a WebSocket is no response time, so keep it out of the histograms.
     if status ~= SWITCHING_PROTOCOLS then
         -- The wall clock may be set back, but a counter must not decrease.
@@ -178,12 +181,16 @@ function _M:count(status, reason)
         local bucket_slot = DURATION_SLOT + bucket_of(seconds)
         entry[DURATION_SLOT] = entry[DURATION_SLOT] + seconds
         entry[bucket_slot] = entry[bucket_slot] + 1
-        local upstream_seconds = last_upstream_time(self)
+        upstream_seconds = last_upstream_time(self)
         if upstream_seconds then
             bucket_slot = UPSTREAM_TIME_SLOT + bucket_of(upstream_seconds)
             entry[UPSTREAM_TIME_SLOT] = entry[UPSTREAM_TIME_SLOT] + upstream_seconds
             entry[bucket_slot] = entry[bucket_slot] + 1
         end
+    end
+    entry.requests = entry.requests + 1
+    if self.clients then
+        self.clients.observe(label, upstream_seconds or 0, entry.requests, entry[UPSTREAM_TIME_SLOT])
     end
     if self.open_upgrades > 0 then
         untrack_upgrade(self)
@@ -196,6 +203,7 @@ end
 
 local function reset_entry(entry, traffic)
     entry.is_dirty = false
+    entry.requests = 0
     entry.failures = nil
     for code, n in pairs(entry.codes) do
         if traffic then
@@ -290,6 +298,9 @@ function _M:flush(yield)
     self.worker_number = self.worker_number or worker_census.next_number(self.dict)
     if self.peers then
         collect_upstream_counters(self)
+    end
+    if self.clients then -- The daemon fetches the samples only after it has seen counts, so they go first.
+        self.clients.flush()
     end
     -- Requests may end while this function yields, and must not add to the list that is being flushed. So swap that list with the empty
     -- spare list. There is none if an exiting worker flushes while an earlier flush is suspended.

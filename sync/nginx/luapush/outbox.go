@@ -13,6 +13,11 @@ func (c *Client) TakeTraffic(ctx context.Context) ([]byte, error) {
 	return c.takeStatistics(ctx, "/v1/traffic/2")
 }
 
+// TakeClientSamples removes and returns the sampled requests, in the format of client_samples.lua.
+func (c *Client) TakeClientSamples(ctx context.Context) ([]byte, error) {
+	return c.takeStatistics(ctx, "/v1/clients/1")
+}
+
 // The path ends in the number of the records' format, so a proxy that writes another format does not know it.
 func (c *Client) takeStatistics(ctx context.Context, path string) ([]byte, error) {
 	items, _, err := c.drainQueue(ctx, path)

@@ -94,6 +94,7 @@ type UpstreamSummary struct {
 	Ejected  int    `json:"ejected"`
 	InFlight int    `json:"inFlight"`
 	Panic    bool   `json:"panic"`
+	Queued   int    `json:"queued"`
 	// FailureReason is the most frequent reason why requests to the upstream have failed in the last 30 seconds. The proxy does not report it;
 	// the daemon fills it in afterwards.
 	FailureReason failure.Reason `json:"failureReason,omitempty"`

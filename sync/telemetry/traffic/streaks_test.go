@@ -78,7 +78,7 @@ func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 		}
 		// A standby shows the streaks of the host that has the traffic.
 		var other hostStats
-		if err := other.applyResponse(m.statsResponse(statsRequest{})); err != nil {
+		if err := other.applyResponse(m.statsResponse(statsRequest{Format: countsFormat})); err != nil {
 			t.Fatal(err)
 		}
 		if got := mergeHostStats([]*hostStats{{}, &other}, 10).Streaks; (len(got) == 1 && got[0].Advice != "") != c.want {

@@ -141,10 +141,11 @@ func (l *lab) checkGroupTrafficStats() {
 	})
 	// There is no host z, so the error for that name must list the valid ones.
 	for args, want := range map[string]string{
-		"status --verbose": "unknown-host: ", // only a and b have seen these requests
-		"top":              "GROUP",
-		"top --host b":     "req/s, ",
-		"top --host z":     `"z"; write one of [c a b]`,
+		"status --verbose":           "unknown-host: ", // only a and b have seen these requests
+		"top":                        "GROUP",
+		"top --clients --minutes 10": "USER AGENT",
+		"top --host b":               "req/s, ",
+		"top --host z":               `"z"; write one of [c a b]`,
 	} {
 		product.AwaitText(l.t, want, func() string { return c.Output(strings.Fields(args)...) })
 	}

@@ -6,6 +6,7 @@ import type { View } from "../parts/table";
 import { Ask } from "./ask";
 import { Certificates } from "./certificates";
 import { Audit, Change, Changes } from "./changes";
+import { Clients } from "./clients";
 import { Gateways, OneGateway } from "./gateways";
 import { Overview } from "./overview";
 import { AllProblems, Route, Routes } from "./routes";
@@ -23,6 +24,7 @@ export const sections = [
   { page: "vips", title: "VIPs" },
   { page: "changes", title: "Changes" },
   { page: "ask", title: "Ask" },
+  { page: "clients", title: "Clients" },
 ];
 
 const views = new Map<string, FunctionComponent<View>>([
@@ -40,6 +42,7 @@ const views = new Map<string, FunctionComponent<View>>([
   ["changes/one", Change],
   ["changes/steering", Audit],
   ["ask", Ask],
+  ["clients", Clients],
 ]);
 
 export function Page({ page, params, overview, away }: Place & { overview: OverviewOverview | undefined; away: boolean }) {

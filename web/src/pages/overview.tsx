@@ -8,6 +8,7 @@ import { Charts } from "../parts/charts";
 import { Clusters } from "../parts/clusters";
 import { Failures } from "../parts/failures";
 import { figureColumns } from "../parts/figures";
+import { Queues } from "../parts/queues";
 import { type Column, Table } from "../parts/table";
 import { NoVips, ownerColumns } from "./vips";
 
@@ -18,8 +19,9 @@ const fewRows = 6;
 /** The failures of each route are lost in a restart, and are judged over half a minute. */
 const warmUpMs = 30_000;
 
-function verdict({ attention, moreAttention, traffic, groupTraffic, time, started }: OverviewOverview) {
+function verdict({ attention, moreAttention, traffic, groupTraffic, queues, time, started }: OverviewOverview) {
   if (!attention?.length) {
+    if (queues?.length) return <Badge tone="warn">Requests wait for free pods</Badge>;
     if ((groupTraffic ?? traffic).unavailable) return <Badge tone="idle">Nothing needs attention, but requests are not counted</Badge>;
     if (Date.parse(time) - Date.parse(started) < warmUpMs)
       return <Badge tone="idle">The daemon has just started, and knows of no issue yet</Badge>;
@@ -149,9 +151,10 @@ const routeColumns: Column<TrafficRouteFigures>[] = [
 const routeId = (r: TrafficRouteFigures) => [r.host, r.kind, r.object, r.service, r.port].join(" ");
 
 export function Overview({ overview, away }: { overview: OverviewOverview; away: boolean }) {
-  const { host, hosts, vips, counts, groupTraffic: group } = overview;
+  const { host, hosts, vips, counts, queues, groupTraffic: group } = overview;
   const traffic = group ?? overview.traffic;
   const all = group ? "All on this host" : "All";
+  const requests = queues?.length ? "finished requests" : "requests";
   const drained = hosts?.[0]?.drained;
   const noneOf = (what: string) => (traffic.unavailable ? "Requests are not counted." : `No ${what} in the last half minute.`);
   return (
@@ -163,6 +166,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
         </span>
       </Heading>
       <Attention overview={overview} />
+      <Queues queues={queues?.slice(0, fewItems)} />
       {traffic.unavailable && <Notice tone="idle">There are no traffic statistics: {traffic.unavailable}</Notice>}
       {group?.only && (
         <Notice tone="idle">
@@ -198,7 +202,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
       </div>
       <div class="columns pairs">
         <Card title="Busiest routes" aside={<a href={linkTo("routes", { sort: "rate" })}>{all}</a>}>
-          <Table rows={traffic.busiest?.slice(0, fewRows)} columns={routeColumns} id={routeId} empty={noneOf("requests")} />
+          <Table rows={traffic.busiest?.slice(0, fewRows)} columns={routeColumns} id={routeId} empty={noneOf(requests)} />
         </Card>
         <Card title="Failing routes" aside={<a href={linkTo("routes", { sort: "errors" })}>{all}</a>}>
           <Table rows={traffic.failing?.slice(0, fewRows)} columns={routeColumns} id={routeId} empty={noneOf("errors")} />

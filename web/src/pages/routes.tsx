@@ -7,6 +7,7 @@ import { Checks, Policies } from "../parts/checks";
 import { Failures } from "../parts/failures";
 import { figureColumns } from "../parts/figures";
 import { Level, Problem, Problems } from "../parts/problems";
+import { Queues, serviceOf } from "../parts/queues";
 import { Choice, type Column, counted, PagedTable, paging, Search, type View } from "../parts/table";
 
 const anyHost = "(any host)";
@@ -124,20 +125,30 @@ function exampleUrl({ tls, host, port, type, path }: RoutesRoute): string {
   return `${tls ? "https" : "http"}://${host.replace("*", "any") || "any.invalid"}${port ? `:${port}` : ""}${encodeURI(literal)}`;
 }
 
+/** A canary belongs to another object, and the hostname alone covers both. */
+function linkToClients({ host, object, backends }: RoutesRoute): string {
+  if (backends?.some((backend) => backend.canary)) return linkTo("clients", { route: host || "*" });
+  return linkTo("clients", {
+    route: `${host || "*"} ${object}`,
+    service: backends?.length === 1 && serviceOf(backends[0]?.upstream ?? ""),
+  });
+}
+
 export function Route({ params }: View) {
   const { host, type, path, listener, when, object } = params;
   const { data, error } = useLive("GET /route", { query: { host, class: params.class, type, path, listener, when, object } });
   if (!data) return <Failure error={error} />;
-  const { route, certificate, checks, settings, failures } = data;
+  const { route, certificate, checks, settings, failures, queues } = data;
   return (
     <>
       <Heading title={(route.host || anyHost) + route.path}>
         <a href={linkTo("ask", { request: exampleUrl(route), omitted: route.when && `the route's conditions (${route.when})` })}>
           Explain a request
         </a>
-        ·<a href={linkTo("changes", { q: route.host })}>Changes of this host</a>
+        ·<a href={linkToClients(route)}>Busiest clients</a>·<a href={linkTo("changes", { q: route.host })}>Changes of this host</a>
       </Heading>
       <Failure error={route.unavailable && `This route ${failure(route)}: ${route.unavailable}`} />
+      <Queues queues={queues} />
       <Failures failures={failures} />
       <Problems problems={route.problems} />
       <div class="columns">

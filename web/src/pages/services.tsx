@@ -4,6 +4,7 @@ import { count, latency, none, percent, plural } from "../format";
 import { linkTo } from "../location";
 import { Badge, Card, Failure, Heading, Message, Notice, type Tone } from "../parts/basics";
 import { Problems } from "../parts/problems";
+import { serviceOf } from "../parts/queues";
 import { type Column, counted, PagedTable, paging, Search, type View } from "../parts/table";
 
 function number<Row>(title: string, of: (row: Row) => number | undefined): Column<Row> {
@@ -17,6 +18,7 @@ function health(u: PeersUpstream) {
   if (u.panic) return <Badge tone="bad">most are down or ejected</Badge>;
   if (u.down + u.ejected > 0) return <Badge tone="warn">some are down or ejected</Badge>;
   if (u.failureReason) return <Badge tone="warn">requests fail: {u.failureReason}</Badge>;
+  if (u.queued) return <Badge tone="warn">requests wait for a free pod</Badge>;
   // Without requests or health checks, a dead pod looks the same as a working one.
   return u.draining === u.peers ? <Badge tone="warn">all are draining</Badge> : <Badge tone="idle">no failures seen</Badge>;
 }
@@ -40,6 +42,7 @@ const serviceColumns: Column<PeersUpstream>[] = [
   number("Ejected", (u) => u.ejected),
   number("Draining", (u) => u.draining),
   number("In flight", (u) => (u.inFlightUnknown ? undefined : u.inFlight)),
+  number("Waiting", (u) => u.queued),
 ];
 
 export function Services({ params }: View) {
@@ -126,6 +129,11 @@ export function Pods({ params }: View) {
           {service.stream ? "Its addresses" : "Its routes"}
         </a>
         ·<a href={linkTo("changes", { q: service.upstream })}>Its changes</a>
+        {!service.stream && (
+          <>
+            ·<a href={linkTo("clients", { service: serviceOf(service.upstream) })}>Busiest clients</a>
+          </>
+        )}
       </Heading>
       {service.panic && <Notice tone="bad">So many pods are down or ejected that all of them get requests again.</Notice>}
       {service.queued > 0 && <Notice tone="warn">Waiting for a free pod: {plural(service.queued, "request")}.</Notice>}

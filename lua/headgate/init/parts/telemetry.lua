@@ -5,6 +5,7 @@ local base = require "resty.core.base"
 
 local balancing = require "headgate.init.parts.balancing"
 local class_suffix = require("headgate.route.class").suffix
+local client_samples = require "headgate.telemetry.client_samples"
 local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
 local failure_report = require "headgate.telemetry.failure_report"
@@ -103,6 +104,9 @@ local request_metrics = metrics.new({
     exists = is_label_in_use,
     handover = handover, peers = peer_registry,
     traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
+    clients = config.metrics and client_samples.new({
+        dict = ngx.shared.headgate_traffic, get = get_variable, now = ngx.now, random = math.random,
+    }),
     on_retries = upstream_reports and upstream_reports.add_retries,
     yield = yield, block = block_for_a_millisecond,
 })

@@ -34,6 +34,9 @@ func TestTopIsLiveAndRestoresTheTerminal(t *testing.T) {
 	s.expectOutput("No requests")
 	press("e") // switches to the view of errors
 	s.expectOutput("No errors")
+	press("c")
+	s.expectOutput("No finished requests in the last")
+	s.expectOutput("t: requests or time")
 	// Make the daemon unreachable.
 	product.Must(t, os.Remove(g.RuntimeDir+"/admin/admin.sock"))
 	s.expectOutput("Waiting for the daemon")
