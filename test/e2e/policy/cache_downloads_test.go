@@ -68,7 +68,7 @@ func (s *cacheSite) testARenewedLoginIsNotCached(t *testing.T) {
 	}
 }
 
-// nginx expires the files while nginx.conf has the cache, which is until the next reload. Here, the new buffer size causes that reload.
+// nginx expires the files while nginx.conf has the cache, which is until the next reload.
 func (s *cacheSite) testFilesGoWithTheLastCache(t *testing.T) {
 	s.client(t, "plain").expectMissThenHit("/last")
 	manifests, err := filepath.Glob(filepath.Join(s.Manifests, "*.yaml"))
@@ -78,8 +78,10 @@ func (s *cacheSite) testFilesGoWithTheLastCache(t *testing.T) {
 			s.Remove(name)
 		}
 	}
-	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(s.origin.address()),
-		cacheIngress("plain", "web", "", "proxy-buffer-size: 24k"))
+	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(s.origin.address()), cacheIngress("plain", "web", ""))
+	s.Settle(t)
+	s.Configure(cacheSettings + "\nclientBodyTimeout: 47s")
+	product.Must(t, s.Command("reload").Run())
 	product.Eventually(t, func() error {
 		if files, _ := filepath.Glob(filepath.Join(s.StateDir, "bodies", "cache*", "*")); len(files) > 0 { // the pattern is valid
 			return fmt.Errorf("%d files are left", len(files))
