@@ -17,10 +17,10 @@ import (
 
 const scrapedHosts = 3000
 
-// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape in this build ("ours") and in release 1.1
-// ("theirs"), and checks that both report the same series. opts.release is the binary of 1.1.
+// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape in this build ("ours") and in release 1.2
+// ("theirs"), and checks that both report the same series. opts.release is the binary of 1.2.
 func scrapeCost(ctx context.Context, opts options, results *scenarioResults) error {
-	results.budgets = map[string]float64{"cpu_previous": 1.15, "ingress_nginx_cpu_previous": 1.15}
+	results.budgets = map[string]float64{"cpu_previous": 1.05, "ingress_nginx_cpu_previous": 1.05}
 	results.notes = []string{
 		fmt.Sprintf("%d hosts and %d Services that have had requests; CPU time of daemon and nginx, with gzip", scrapedHosts, scrapedHosts/2),
 		"the peer is " + stage.Versions(ctx, []string{opts.release, "version"}),
@@ -90,17 +90,14 @@ func timedScrape(ctx context.Context, target side) (text []byte, cpu time.Durati
 // durationMetric matches the metrics whose values depend on how long the requests took.
 var durationMetric = regexp.MustCompile(`_seconds_(bucket|sum)$`)
 
-// longBucket matches the buckets that release 1.1 lacks. The metrics that imitate ingress-nginx must not have them.
-var longBucket = regexp.MustCompile(`^headgate_proxy_.*,le="(30|120|600)"}`)
-
-// Values that depend on request durations are replaced by 0, because they differ between runs. The long buckets are left out.
+// Values that depend on request durations are replaced by 0, because they differ between runs.
 func parseSeries(text []byte) map[string]float64 {
 	all := map[string]float64{}
 	for line := range strings.Lines(string(text)) {
 		// A line has the form: name{label="a",other="b"} 12
 		name, rest, _ := strings.Cut(line, "{")
 		labels, number, _ := strings.Cut(rest, "} ")
-		if !strings.Contains(labels, `ingress="`) && !strings.Contains(labels, `upstream="`) || longBucket.MatchString(line) {
+		if !strings.Contains(labels, `ingress="`) && !strings.Contains(labels, `upstream="`) {
 			continue
 		}
 		var value float64
