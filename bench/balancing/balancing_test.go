@@ -29,3 +29,17 @@ func TestABudgetComparesWithTheBestRivalThatWasMeasured(t *testing.T) {
 		t.Errorf("the ratio is %v, want 0.25", got)
 	}
 }
+
+func TestAPodFailsItsStatedShare(t *testing.T) {
+	for _, w := range workloads() {
+		arrivals, failures := w.arrivals(1, 1), 0.0
+		for _, a := range arrivals {
+			if a.work.Seconds() >= w.leastFailedWork() {
+				failures++
+			}
+		}
+		if share := failures / float64(len(arrivals)); math.Abs(share-w.failedShare) > 0.04 {
+			t.Errorf("%s: the pod would fail %.2f of the requests, want %.2f", w.key, share, w.failedShare)
+		}
+	}
+}

@@ -21,9 +21,9 @@ type workload struct {
 	// The work of a request is log-normal, with this mean and this standard deviation of its logarithm.
 	meanWork, sigma float64
 
-	// The last of the original pods is slowFactor times slower, or it responds with 500 at once.
-	slowFactor  float64
-	failsAtOnce bool
+	// The last of the original pods is slowFactor times slower, or it responds to the longest failedShare of the requests with 500 at
+	// once, like a pod that has lost its database.
+	slowFactor, failedShare float64
 
 	// Each original pod holds idlePerPod idle connections of one kind.
 	idle idleKind
@@ -68,7 +68,8 @@ func workloads() []workload {
 			key: "rollout", title: "a rollout beside long polls", pods: 3, seconds: 40, load: 0.6, meanWork: 0.3, sigma: 0.8,
 			idle: longPolls, replaceEvery: 12, coldFactor: 2, coldSeconds: 12,
 		},
-		{key: "failing", title: "a pod that fails at once", pods: 8, seconds: 90, load: 0.75, meanWork: 1.5, sigma: 1.2, failsAtOnce: true},
+		{key: "failing", title: "a pod that fails at once", pods: 8, seconds: 90, load: 0.75, meanWork: 1.5, sigma: 1.2, failedShare: 1},
+		{key: "flaky", title: "a pod that fails 30 % at once", pods: 4, seconds: 90, load: 0.5, meanWork: 0.2, sigma: 1.5, failedShare: 0.3},
 	}
 }
 
@@ -99,10 +100,16 @@ func (w workload) totalPods() int {
 // capacity is how many seconds of work the original pods do in a second.
 func (w workload) capacity() float64 {
 	lastPod := 1 / max(w.slowFactor, 1)
-	if w.failsAtOnce {
+	if w.failedShare == 1 {
 		lastPod = 0
 	}
 	return slots * (float64(w.pods-1) + lastPod)
+}
+
+// leastFailedWork is the quantile of the work from which the failing pod fails, in seconds. It is infinite if no pod fails.
+func (w workload) leastFailedWork() float64 {
+	deviations := math.Sqrt2 * math.Erfinv(1-2*w.failedShare)
+	return w.meanWork * math.Exp(w.sigma*deviations-w.sigma*w.sigma/2)
 }
 
 // arrival is one request. `at` counts from the start of the case.

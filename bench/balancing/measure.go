@@ -46,7 +46,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (m measurements,
 	for _, w := range m.workloads {
 		for seed := 1; seed <= opts.seeds; seed++ {
 			for _, c := range m.contenders {
-				m.services = append(m.services, newService(w, seed, c, network))
+				m.services = append(m.services, newService(w, seed, c, network, clock(opts.timeScale)))
 			}
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/netip"
@@ -17,9 +18,10 @@ import (
 const podPort = 8080
 
 type pod struct {
-	address     netip.AddrPort
-	slots       chan struct{} // has a value for each request that the pod works on
-	failsAtOnce bool
+	address netip.AddrPort
+	slots   chan struct{} // has a value for each request that the pod works on
+	// A request with at least this much work gets 500 at once.
+	failsFromSeconds float64
 	// The pod is slowFactor times slower until slowUntil, in Unix nanoseconds.
 	slowFactor float64
 	slowUntil  atomic.Int64
@@ -35,6 +37,7 @@ func (n podNetwork) add() *pod {
 	const podsPerSubnet = 250
 	address := netip.AddrFrom4([4]byte{10, 244, byte(len(n) / podsPerSubnet), byte(len(n)%podsPerSubnet + 1)})
 	p := &pod{address: netip.AddrPortFrom(address, podPort), slots: make(chan struct{}, slots), terminated: make(chan struct{})}
+	p.failsFromSeconds = math.Inf(1)
 	n[p.address] = p
 	return p
 }
@@ -70,7 +73,7 @@ func (p *pod) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		case <-p.terminated:
 		case <-r.Context().Done():
 		}
-	case r.URL.Path == "/work" && p.failsAtOnce:
+	case r.URL.Path == "/work" && duration.Seconds() >= p.failsFromSeconds:
 		w.WriteHeader(http.StatusInternalServerError)
 	case r.URL.Path == "/work":
 		p.work(r.Context(), duration)

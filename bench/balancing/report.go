@@ -42,6 +42,7 @@ func budgets() []budget {
 	inTurn := []string{"haproxy_roundrobin", "traefik"}
 	allPeers := []string{"haproxy_roundrobin", "haproxy_leastconn", "haproxy_random", "traefik"}
 	mean := func(o outcome) float64 { return o.Mean }
+	failed := func(o outcome) float64 { return o.FailedPercent }
 	return []budget{
 		{"slow", "slow", inTurn, 0.5, mean},
 		{"cold", "cold", inTurn, 0.5, mean},
@@ -50,7 +51,8 @@ func budgets() []budget {
 		{"websockets", "websockets", allPeers, 1.1, mean},
 		{"doubled", "doubled", allPeers, 1.1, mean},
 		{"rollout", "rollout", allPeers, 1.1, mean},
-		{"failing", "failing", []string{"round_robin"}, 1.05, func(o outcome) float64 { return o.FailedPercent }},
+		{"failing", "failing", []string{"round_robin"}, 1.05, failed},
+		{"flaky", "flaky", []string{"round_robin"}, 1.05, failed},
 	}
 }
 

@@ -34,7 +34,7 @@ type service struct {
 	failed    int
 }
 
-func newService(w workload, seed int, c contender, network podNetwork) *service {
+func newService(w workload, seed int, c contender, network podNetwork, scale clock) *service {
 	s := &service{name: fmt.Sprintf("%s-%d-%s", w.key, seed, strings.ReplaceAll(c.key, "_", "-")), workload: w, seed: seed, contender: c}
 	for i := range w.totalPods() {
 		p := network.add()
@@ -42,7 +42,7 @@ func newService(w workload, seed int, c contender, network podNetwork) *service 
 		s.pods, s.isActive = append(s.pods, p), append(s.isActive, i < w.pods)
 	}
 	odd := s.pods[w.pods-1]
-	odd.failsAtOnce = w.failsAtOnce
+	odd.failsFromSeconds = w.leastFailedWork() * float64(scale)
 	if w.slowFactor > 0 {
 		odd.slowFactor = w.slowFactor
 		odd.slowUntil.Store(math.MaxInt64)

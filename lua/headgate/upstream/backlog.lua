@@ -11,7 +11,7 @@ local ffi = require "ffi"
 
 local mapping = require "headgate.shared.mapping"
 
-local band, rshift, min = bit.band, bit.rshift, math.min
+local band, rshift, max, min = bit.band, bit.rshift, math.max, math.min
 
 local _M = {}
 
@@ -19,7 +19,7 @@ pcall(ffi.cdef, [[
 typedef struct {
     uint32_t last_number; /* of the latest request that was sent to the peer */
     uint8_t backlog;
-    uint8_t had_error;    /* 1 if the request that ended last has failed */
+    uint8_t probation;    /* how many requests must still end well before the last error is forgotten */
     uint8_t lost_turns;   /* this field and the next belong to algorithm/adaptive.lua */
     uint8_t credit;
 } headgate_backlog_cell;
@@ -70,8 +70,8 @@ function _M.open(deps)
     --- Remove the current request from its peer's backlog, with three quarters of those that it has overtaken. If all of those were
     -- removed, one quick request would make a pod that is full of long ones look idle. A failed request overtakes none, because a full
     -- pod refuses requests at once. This does nothing for a request without a ticket.
-    -- @tparam boolean failed
-    function self.complete_request(failed)
+    -- @tparam number probation for how many further requests a failure is remembered; 0 for a success
+    function self.complete_request(probation)
         local key = request_key()
         local ticket = tickets[key]
         if not ticket then
@@ -85,9 +85,9 @@ function _M.open(deps)
         local overtaken = cell.backlog - sent_later - 1
         local is_already_forgotten = overtaken < 0
         if not is_already_forgotten then
-            cell.backlog = sent_later + (failed and overtaken or rshift(overtaken, 2))
+            cell.backlog = sent_later + (probation > 0 and overtaken or rshift(overtaken, 2))
         end
-        cell.had_error = failed and 1 or 0
+        cell.probation = max(cell.probation - 1, probation)
     end
 
     return self

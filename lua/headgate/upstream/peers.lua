@@ -34,8 +34,13 @@ local SWEPT_PER_YIELD = 1000
 
 local ALL_KEYS = 0
 local TICKET_PATTERN = "^" .. TICKET_PREFIX
-local LOWEST_ERROR_STATUS = 400
+local LOWEST_ERROR_STATUS, TOO_MANY_REQUESTS, LOWEST_SERVER_ERROR = 400, 429, 500
 local GRPC_OK = "0"
+-- UNKNOWN, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE and DATA_LOSS, which stand for 429 and 5xx.
+local GRPC_SERVER_ERRORS = { ["2"] = true, ["4"] = true, ["8"] = true, ["12"] = true, ["13"] = true, ["14"] = true, ["15"] = true }
+-- A pod that fails 30 % of its requests has 16 successes in a row only 0.3 % of the time. A 404 or 401 is usually the client's error, and
+-- is too common to be remembered for that long.
+local OWN_ERROR_PROBATION, CLIENT_ERROR_PROBATION = 16, 1
 
 local function noop() end
 local function single_worker() return 1 end
@@ -167,15 +172,20 @@ function _M:apply_events()
     end
 end
 
---- A gRPC call fails with the HTTP status 200. Its own status is a trailer, or a header if the response has no body.
-local function is_error_response(runtime, status, get)
+--- Return for how many further requests "adaptive" remembers this response as an error. A gRPC call fails with the HTTP status 200. Its own
+-- status is a trailer, or a header if the response has no body.
+local function probation_after(runtime, status, get)
     if status >= LOWEST_ERROR_STATUS or status == NO_HTTP then
-        return true
+        local is_own_error = status >= LOWEST_SERVER_ERROR or status == TOO_MANY_REQUESTS or status == NO_HTTP
+        return is_own_error and OWN_ERROR_PROBATION or CLIENT_ERROR_PROBATION
     elseif not runtime.serves_grpc then
-        return false
+        return 0
     end
-    local grpc_status = get("upstream_trailer_grpc_status") or get("upstream_http_grpc_status")
-    return grpc_status ~= nil and grpc_status ~= GRPC_OK
+    local grpc_status = get("upstream_trailer_grpc_status") or get("upstream_http_grpc_status") or GRPC_OK
+    if grpc_status == GRPC_OK then
+        return 0
+    end
+    return GRPC_SERVER_ERRORS[grpc_status] and OWN_ERROR_PROBATION or CLIENT_ERROR_PROBATION
 end
 
 function _M:finished(id, status, get)
@@ -189,7 +199,7 @@ function _M:finished(id, status, get)
         return
     end
     if self.backlog then
-        self.backlog.complete_request(is_error_response(runtime, status, get))
+        self.backlog.complete_request(probation_after(runtime, status, get))
     end
     if runtime.examines_all_requests or status >= runtime.min_examined_status or status == NO_HTTP then
         requests.finish(runtime, status, get)

@@ -149,6 +149,24 @@ describe("adaptive", function()
         end)
     end
 
+    for name, failure in pairs({ ["500"] = 500, ["429"] = 429, ["gRPC's UNAVAILABLE"] = { upstream_http_grpc_status = "14" } }) do
+        it("gives no more than its share to a peer that fails 30 % of its requests with " .. name, function()
+            upstream.runtime.serves_grpc = true
+            local random, share = crowd.random(), 0
+            for _ = 1, 3000 do
+                share = share + visits(1, { a = random() < 0.3 and failure or 200, b = HANGS, c = HANGS }).a
+            end
+            assert.near(1000, share, 50)
+        end)
+    end
+
+    it("gives extra turns again once a peer has recovered, and right after a client's error", function()
+        visits(3, { a = 500 })
+        visits(3 * 16, {})
+        visits(3, { a = 404 })
+        assert.is_true(visits(24, { b = HANGS, c = HANGS }).a >= 12)
+    end)
+
     it("gives extra turns to a peer whose gRPC calls succeed", function()
         upstream.runtime.serves_grpc = true
         assert.near(45, visits(90, { a = { upstream_trailer_grpc_status = "0" }, b = HANGS, c = HANGS }).a, 1)

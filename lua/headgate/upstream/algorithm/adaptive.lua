@@ -39,7 +39,7 @@ local function peer_at(self, position)
     return self.peers[position % #self.peers + 1]
 end
 
---- A peer takes no extra turn during its slow start, without enough credit, or right after an error, because errors tend to be quick.
+--- A peer takes no extra turn during its slow start, without enough credit, or soon after an error, because errors tend to be quick.
 -- The last two conditions change with every request. They are arithmetic, because LuaJIT compiles a trace for each path through branches.
 local function load_of_candidate(self, ctx, position)
     local peer = peer_at(self, position)
@@ -49,7 +49,7 @@ local function load_of_candidate(self, ctx, position)
     end
     local cell = self.cells[peer.cell_index]
     local missing_credit = max(EXTRA_TURN_PRICE - cell.credit, 0)
-    return cell.backlog / peer.weight + (missing_credit + cell.had_error) * BARRED
+    return cell.backlog / peer.weight + (missing_credit + cell.probation) * BARRED
 end
 
 --- Compare four neighbors at a random place in the list, so that the cost does not grow with the number of peers. A loop would keep
