@@ -77,7 +77,7 @@ function _M.new(context, deps)
     end
 
     --- If X-Accel-Redirect has restarted the request, first release the slot of its previous backend request.
-    -- @return the value for the Retry-After header of a rejected request
+    -- @return whether the request is admitted; if not, also the value for its Retry-After header, and the failure reason
     local function wait_for_admission(upstream, r)
         if peers.any_counted then -- false as long as no upstream counts its requests in progress
             peers:finished(handover.upstream() or "", NO_STATUS, get)
@@ -87,11 +87,11 @@ function _M.new(context, deps)
         if not has_concurrency_limit then
             return true
         end
-        local ok, retry_after = upstream.runtime.admission:enter(r)
+        local ok, retry_after, reason = upstream.runtime.admission:enter(r)
         if ok then
             var.headgate_peer = ADMITTED
         end
-        return ok, retry_after
+        return ok, retry_after, reason or "backend-busy"
     end
 
     --- Register a cleanup that releases the concurrency slot if the request ends before it is dispatched, which happens when the path
@@ -199,8 +199,8 @@ function _M.new(context, deps)
             end
         end
         if peers and not (r and r.cache_only) then
-            local ok, retry_after = wait_for_admission(upstream, r)
-            local rejected = not ok and reject_unavailable(r, "backend-busy", retry_after)
+            local ok, retry_after, reason = wait_for_admission(upstream, r)
+            local rejected = not ok and reject_unavailable(r, reason, retry_after)
             if rejected then
                 return
             elseif route.rewrite and upstream.runtime.has_concurrency_limit then

@@ -100,8 +100,9 @@ end
 -- A counter is nil if this worker has no slot in the shared counters.
 local function add_to_counter(self, counter, kib)
     if counter then
-        self.worker_kib[counter] = (self.worker_kib[counter] or 0) + kib
-        self.counters:set(counter, self.worker_kib[counter])
+        local total = (self.worker_kib[counter] or 0) + kib
+        self.worker_kib[counter] = total ~= 0 and total or nil
+        self.counters:set(counter, total)
     end
 end
 
@@ -195,7 +196,8 @@ local function release_file(self, request_key)
     local host = self.file_host_by_request[request_key]
     if host then
         self.file_host_by_request[request_key] = nil
-        self.file_count_by_host[host] = self.file_count_by_host[host] - 1
+        local remaining = self.file_count_by_host[host] - 1
+        self.file_count_by_host[host] = remaining > 0 and remaining or nil
         self.file_count = self.file_count - 1
         self.reservation_count = self.reservation_count - 1
     end

@@ -90,14 +90,18 @@ function _M:try_enter()
 end
 
 --- Admit this worker's oldest waiting request if there is capacity for it and for all requests ahead of it.
+-- @treturn string|nil the outcome of the wait, if it is over
 -- @treturn number seconds after which to check again
 local function try_admit_first_waiter(self)
     local runtime = self.runtime
     -- A worker applies a push when a request needs the upstream, and no new request may come while these wait.
-    self.refresh(runtime.id)
+    local is_gone = self.refresh(runtime.id)
+    if is_gone then
+        return "gone"
+    end
     -- Without any peer, the whole queue would fail at once. The only pod may be unready for a moment, or about to be replaced.
     if #runtime.ready + #runtime.draining == 0 then
-        return false, SLOW_POLL_SECONDS
+        return nil, SLOW_POLL_SECONDS
     end
     local total_capacity = capacity(self)
     -- requests_ahead estimates how many requests wait in other workers and are older than our oldest one. oldest_ticket belongs to the
@@ -108,23 +112,20 @@ local function try_admit_first_waiter(self)
     -- once. If that request leaves the free capacity unused for half a second, ahead() stops counting the requests of its worker.
     local ticket_whose_turn_it_is = free_capacity > 0 and oldest_ticket or nil
     self.queue:yield_to(ticket_whose_turn_it_is)
-    local admitted = false
-    if requests_ahead < free_capacity then
-        admitted = self:try_enter()
-    end
+    local admitted = requests_ahead < free_capacity and self:try_enter()
     -- Poll less often while our turn is far away.
     local slowdown = max(1, requests_ahead / total_capacity)
-    return admitted, min(SLOW_POLL_SECONDS, FAST_POLL_SECONDS * slowdown)
+    return admitted and "admitted" or nil, min(SLOW_POLL_SECONDS, FAST_POLL_SECONDS * slowdown)
 end
 
 local function wait_for_turn(self, waiter)
     while not self.client_closed() do
         local poll_seconds = CLIENT_POLL_SECONDS
         if self.queue.first == waiter then
-            local admitted
-            admitted, poll_seconds = try_admit_first_waiter(self)
-            if admitted then
-                return "admitted"
+            local outcome
+            outcome, poll_seconds = try_admit_first_waiter(self)
+            if outcome then
+                return outcome
             end
         end
         local seconds_left = waiter.deadline - self.now()
@@ -166,7 +167,7 @@ local function wait_in_queue(self, r)
     if outcome == "full" or outcome == "timeout" then
         self.runtime:count_event("overflowed")
     end
-    return outcome == "admitted"
+    return outcome
 end
 
 --- This may yield.
@@ -174,6 +175,7 @@ end
 -- @treturn[1] boolean true: leave() must follow when the request has ended
 -- @treturn[2] boolean false: the request gets 503
 -- @treturn[2] number after how many seconds the client may try again
+-- @treturn[2] string|nil the failure reason, unless the upstream is just busy
 function _M:enter(r)
     local at_upstream_limit = self.upstream_limit and total_in_flight(self) >= self.upstream_limit
     if not at_upstream_limit then
@@ -192,8 +194,11 @@ function _M:enter(r)
         self.runtime:count_event("broken")
         return false, MIN_RETRY_AFTER_SECONDS
     end
-    if wait_in_queue(self, r) then
+    local outcome = wait_in_queue(self, r)
+    if outcome == "admitted" then
         return true
+    elseif outcome == "gone" then
+        return false, MIN_RETRY_AFTER_SECONDS, "no-endpoints"
     end
     return false, min(MAX_RETRY_AFTER_SECONDS, max(MIN_RETRY_AFTER_SECONDS, ceil(self.queue_timeout)))
 end

@@ -65,13 +65,15 @@ local function run_only_when_called(cleanup) return cleanup end
 --   is_body_unsent function(bytes_sent) reports whether a try has left a part of the request's body unsent; see cut_uploads.lua
 --   on_cut_upload  function(runtime, peer), called in place of counting a failure if the peer has closed the connection at that point
 --   defer          function(cleanup) makes sure that cleanup runs by the end of the current request (shared/cleanups.lua)
---   refresh        function(id) applies the latest push to the runtime of an upstream
+--   refresh        function(id) applies the latest push to the runtime of an upstream. It returns true if the upstream is deleted, and
+--                  the balancer has none of its last peers either.
 function _M.new(deps)
     local self = {
         dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random, log = deps.log,
         semaphore = deps.semaphore, is_body_unsent = deps.is_body_unsent, on_cut_upload = deps.on_cut_upload,
         backlog = deps.backlog, turns = deps.turns,
         runtimes = {}, -- by upstream ID
+        busy_deleted = {}, -- for each deleted upstream whose runtime still has requests, the function `exists` of sweep()
         any_counted = false, -- tells the router that some upstream counts its requests in flight; set by runtime/members.lua
         renewed_at = deps.now(), -- when sweep() last renewed the shared counters
         -- Once a minute, a worker tells the others which upstreams have had new requests. This is each upstream's request count at that
@@ -231,11 +233,25 @@ end
 local function forget_deleted(self, ids, exists, yield)
     for i, id in ipairs(ids) do
         local runtime = self.runtimes[id]
-        if runtime and not exists(id) and runtime:idle() then
-            self.runtimes[id], self.reported_requests[id] = nil, nil
+        self.busy_deleted[id] = nil
+        if runtime and not exists(id) then
+            if runtime:idle() then
+                self.runtimes[id], self.reported_requests[id] = nil, nil
+                self.dict:delete(TICKET_PREFIX .. id)
+            else
+                self.busy_deleted[id] = exists
+            end
         end
         if i % SWEPT_PER_YIELD == 0 then
             yield()
+        end
+    end
+end
+
+local function forget_deleted_once_idle(self)
+    for id, exists in pairs(self.busy_deleted) do
+        if self.runtimes[id]:idle() then
+            forget_deleted(self, { id }, exists, noop)
         end
     end
 end
@@ -267,6 +283,7 @@ function _M:sweep(exists, yield)
     if some_upstream_was_deleted then
         forget_deleted(self, ids, exists, yield)
     end
+    forget_deleted_once_idle(self)
     if is_renewal_due then
         self.renewed_at = now
         renew(self, ids, yield)

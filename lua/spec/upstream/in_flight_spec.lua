@@ -172,7 +172,9 @@ describe("peers", function()
             local worker
             worker = new_worker({ refresh = function(id)
                 local config = pushed and pushed()
-                return config and worker:runtime(id, config)
+                if config then
+                    worker:runtime(id, config)
+                end
             end })
             local runtime = worker:runtime("u", { peers = { "a:1" }, limits = LONG_QUEUE })
             assert.is_true(admit(runtime))
@@ -202,6 +204,38 @@ describe("peers", function()
             end)
             assert.is_true(admit(runtime))
             assert.near(begun + 1, clock.at, 0.02)
+        end)
+
+        it("reject the waiting requests at once if their upstream is gone, although an earlier request still runs", function()
+            local worker = new_worker({ refresh = function() return true end })
+            local runtime = worker:runtime("u", { peers = { "a:1" }, limits = LONG_QUEUE })
+            admit(runtime)
+            local before = clock.at
+            assert.same({ false, 1, "no-endpoints" }, { admit(runtime) })
+            assert.equal(before, clock.at)
+        end)
+
+        it("leave nothing behind once the last request of a deleted upstream has ended", function()
+            local worker, runtime = busy_runtime()
+            runtime.admission:enter({ deadline = clock.at + 0.01 })
+            worker:sweep(function() return false end, function() end)
+            assert.equal(runtime, worker.runtimes.u)
+            worker:finished("u", 200, reader({ headgate_peer = COUNTED_FOR_UPSTREAM .. "a:1" }))
+            worker:sweep(nil, function() end)
+            assert.same({ {}, {} }, { worker.runtimes, worker.busy_deleted })
+            assert.is_nil(proxy.dict:get("ticket/u"))
+        end)
+
+        it("keep the key of their tickets only while a worker has the upstream", function()
+            local worker, runtime = busy_runtime()
+            runtime.admission:enter({ deadline = clock.at + 0.01 })
+            for _ = 1, 60 do
+                clock.at = clock.at + 60
+                worker:sweep(nil, function() end)
+            end
+            assert.is_number(proxy.dict:get("ticket/u"))
+            clock.at = clock.at + 3600 -- as after a reload, whose workers never load the upstream
+            assert.is_nil(proxy.dict:get("ticket/u"))
         end)
 
         it("release a request that was waiting when the limits were removed", function()

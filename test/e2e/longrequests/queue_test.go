@@ -49,16 +49,23 @@ func TestWaitingRequestsFollowChangesOfTheService(t *testing.T) {
 	}
 }
 
-func TestWaitingRequestsEndAfterTheirServiceIsDeleted(t *testing.T) {
+func TestWaitingRequestsAreAnsweredWhenTheirServiceIsDeleted(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, shared.Get(t))
-	busyPod, long, waiting := fullQueue(s)
-	s.Remove(s.name + ".yaml")
-	s.Settle(t)
-	busyPod.release()
-	s.expectAll(long, http.StatusOK)
-	for range cap(waiting.responses) {
-		(<-waiting.responses).Must(t)
+	for name, before := range map[string]func(*site){
+		"with its pod":  func(*site) {},
+		"after its pod": func(s *site) { s.apply(queueOf(2)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, shared.Get(t))
+			busyPod, long, waiting := fullQueue(s)
+			before(s)
+			s.awaitQueued(8)
+			s.Remove(s.name + ".yaml")
+			s.expectAll(waiting, http.StatusServiceUnavailable)
+			busyPod.release()
+			s.expectAll(long, http.StatusOK)
+		})
 	}
 }
 

@@ -88,7 +88,13 @@ local peer_registry = peers.new({
     workers = ngx.worker.count, get = get_variable, client_closed = connection.closed,
     defer = core.cleanups.defer, is_body_unsent = upload_judge.is_body_unsent, on_cut_upload = upload_judge.examine,
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),
-    refresh = function(id) upstreams:get(id, state:stamp()) end,
+    refresh = function(id)
+        if upstreams:get(id, state:stamp()) then
+            return false
+        end
+        local last_version = upstreams:last(id)
+        return not last_version or last_version.count == 0
+    end,
     on_abandoned = function(upstream_state, peer, read_variable)
         hung_peer_detector:suspect(upstream_state, peer, read_variable)
     end,
