@@ -28,6 +28,7 @@ func (c conf) writeConcurrencyLimitLocations(w *writer) {
 	if !c.hasConcurrencyLimits {
 		return
 	}
+	c.writeWaitingLocations(w)
 	c.defaultProfile.forConcurrencyLimits = true
 	c.writeDefaultLocation(w, "@headgate_limited")
 	c.writeDefaultUploadCopies(w)
@@ -36,6 +37,26 @@ func (c conf) writeConcurrencyLimitLocations(w *writer) {
 			p.forConcurrencyLimits = true
 			c.writeProfileWithCopies(w, p)
 		}
+	}
+}
+
+// A request with a large body waits for a Service in one of these locations, where Lua can read the body within the route's limits. Lua
+// then moves it on, except to "location /", which has no name. So the location for the default profile also proxies.
+func (c conf) writeWaitingLocations(w *writer) {
+	const wait = literal("rewrite_by_lua_block { headgate.wait() }")
+	if !c.defaultProfile.StreamsRequestBody() {
+		c.writeDefaultLocation(w, "@headgate_waiting", wait)
+	}
+	for _, p := range c.profiles {
+		if p.Calls || p.StreamsRequestBody() {
+			continue
+		}
+		w.blockWithArgs("location", []value{p.location() + "_waiting"}, func() {
+			w.lines(wait)
+			c.writeFullDiskPage(w, p)
+			c.writeRequestBodyLimits(w, p)
+			writeNumber(w, "client_body_timeout", p.Tuning.BodySeconds)
+		})
 	}
 }
 
@@ -56,5 +77,8 @@ func (c conf) writeConcurrencyLimitSettings(w *writer) {
 		bodyLimit = c.settings.BodySpaceBytes
 	}
 	w.lines("limited = true,")
+	if c.defaultProfile.StreamsRequestBody() {
+		w.lines("default_streams = true,")
+	}
 	c.assignValue(w, "default_body_limit", number(bodyLimit))
 }

@@ -64,8 +64,9 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 	c.writeFullDiskLocation(w)
 }
 
-func (c conf) writeDefaultLocation(w *writer, locationName literal) {
+func (c conf) writeDefaultLocation(w *writer, locationName literal, firstLines ...literal) {
 	w.blockWithArgs("location", []value{locationName}, func() {
+		w.lines(firstLines...)
 		c.writeOwnHeaderFilter(w, c.defaultProfile)
 		c.writeFullDiskPage(w, c.defaultProfile)
 		c.writeLocationBody(w, c.defaultProfile)

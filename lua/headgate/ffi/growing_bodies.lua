@@ -22,14 +22,14 @@ intptr_t headgate_readlink(const char *path, char *into, size_t size) __asm__("r
 local POLL_SECONDS = 0.1
 local O_WRONLY, PATH_MAX = 1, 4096
 
---- nginx names a temporary file with a unique number and unlinks it at once, so the link for ".../0000000042" ends with "/0000000042
--- (deleted)".
+--- nginx names a temporary file with a unique number. It unlinks the file at once unless Lua reads the body, and the link for
+-- ".../0000000042" then ends with "/0000000042 (deleted)".
 local function find_descriptor(path)
-    local suffix = path:match("/%d+$") .. " (deleted)"
+    local name = path:match("/%d+$")
     local link = new_array("char[?]", PATH_MAX)
     for fd = 0, C.headgate_max_open_files() - 1 do
         local n = C.headgate_readlink("/proc/self/fd/" .. fd, link, PATH_MAX)
-        if n > 0 and ffi.string(link, n):sub(-#suffix) == suffix then
+        if n > 0 and ffi.string(link, n):gsub(" %(deleted%)$", ""):sub(-#name) == name then
             return fd
         end
     end

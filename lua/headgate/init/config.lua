@@ -18,6 +18,7 @@ local _M = {
     tracing = nil,
     log_phase = false, -- whether Lua runs at the end of each request
     limited = false, -- whether any upstream has a concurrency limit (route/limited.lua)
+    default_streams = false, -- whether "location /" streams request bodies; set only along with `limited`
     default_body_limit = 0, -- the default maximum size of a request body, in bytes; 0 means no limit
     ca_paths = "", -- where to find the system's CA certificates
     access_log = false,

@@ -38,7 +38,7 @@ end
 --   rewrite_target  applies the route's path rewrite; see rewrite_target.lua
 --   peers           counts requests in progress per endpoint (upstream/peers.lua); nil if requests must not be counted
 --   bodies          limits the disk space of request bodies (bodies.lua); nil if there is no limit
--- @treturn table with forward and divert. The caller must set its field route_again, a function(scheme) that restarts routing.
+-- @treturn table with forward, continue and divert. The caller must set its field route_again, a function(scheme) that restarts routing.
 function _M.new(context, deps)
     local ngx = context.ngx
     local var = ngx.var
@@ -62,7 +62,9 @@ function _M.new(context, deps)
     local peers = deps.peers
     local bodies = deps.bodies
     local uploads = context.uploads
+    local limited = context.limited
     local dispatch = new_dispatch(context)
+    local moved_requests = {} -- the routing results of the requests in a "_waiting" location, by request key
     local self = {}
 
     --- A backend outside the cluster might send the request back to this gateway.
@@ -78,7 +80,7 @@ function _M.new(context, deps)
 
     --- If X-Accel-Redirect has restarted the request, first release the slot of its previous backend request.
     -- @return whether the request is admitted; if not, also the value for its Retry-After header, and the failure reason
-    local function wait_for_admission(upstream, r)
+    local function wait_for_admission(upstream, r, read_body)
         if peers.any_counted then -- false as long as no upstream counts its requests in progress
             peers:finished(handover.upstream() or "", NO_STATUS, get)
             var.headgate_peer = ""
@@ -87,7 +89,7 @@ function _M.new(context, deps)
         if not has_concurrency_limit then
             return true
         end
-        local ok, retry_after, reason = upstream.runtime.admission:enter(r)
+        local ok, retry_after, reason = upstream.runtime.admission:enter(r, read_body)
         if ok then
             var.headgate_peer = ADMITTED
         end
@@ -122,6 +124,82 @@ function _M.new(context, deps)
         set("headgate_upgrade", "")
         set("headgate_connection", "")
         set("headgate_pod_upgrade", "")
+    end
+
+    --- The location limits a body of unknown length only roughly. The balancer would reject it too, but only after the wait.
+    local function body_reader(route)
+        return function()
+            ngx.req.read_body()
+            if route.maxBody and (tonumber(get("content_length")) or 0) > route.maxBody then
+                return reasons.exit(ngx, 413, "body-too-large")
+            end
+        end
+    end
+
+    --- @tparam boolean reads_body true if the body must be read while the request waits in a queue
+    local function admit_and_dispatch(host, route, captures, path, scheme, upstream, upstream_id, body_bytes, reads_body, r,
+                                      streaming_suffix)
+        if peers and not (r and r.cache_only) then
+            local ok, retry_after, reason = wait_for_admission(upstream, r, reads_body and body_reader(route))
+            local rejected = not ok and reject_unavailable(r, reason, retry_after)
+            if rejected then
+                return
+            elseif route.rewrite and upstream.runtime.has_concurrency_limit then
+                -- The path rewrite below may fail, and end the request while it holds a slot.
+                release_unless_dispatched(upstream_id)
+            end
+        end
+
+        local snippet_has_set_path = r and r.keeps_path
+        local target -- the path and query for the backend; nil lets nginx build them
+        if route.rewrite and not snippet_has_set_path then
+            target = rewrite_target(route, captures, path) or nil
+        end
+        local lacks_upgrade = r and r.lacks_upgrade
+        if not r then
+            -- Remove the forwarding headers that the client may have forged. Usually nginx.conf clears the well-known ones, and
+            -- remove_forged can skip those. The exceptions are gateways with trusted proxies, and some profiles.
+            local has_trusted_proxies = scheme == "forwarded" -- such a gateway passes this word in place of "http" or "https"
+            local cleared_by_nginx = not has_trusted_proxies and not profiles_keeping_client_headers[route.profile or ""]
+            lacks_upgrade = remove_forged(cleared_by_nginx)
+            set_request_id()
+        end
+        local is_upgrade = not lacks_upgrade and (get("headgate_upgrade") or "") ~= ""
+        if is_upgrade then
+            upstream.runtime.serves_upgrades = true
+            if metrics and not handover.upstream() then -- a restarted request was counted at its first dispatch
+                metrics:track_upgrade()
+            end
+        else
+            skip_upgrade_maps()
+        end
+        local must_close = must_close_connection(upstream.runtime)
+        if must_close then
+            announce_close()
+        end
+        if body_bytes < 0 and route.maxBody then
+            route = copy_with_body_limit(route)
+        end
+        local balancer_settings = route.policy
+        -- Gateway API has no setting for the idle timeout of WebSockets and streams, so its routes get longer timeouts automatically.
+        local is_gateway_api_route = host.listener
+        if is_gateway_api_route then
+            -- Say which responses get the longer timeout: "unsized" means all responses without a Content-Length. If the user has set a
+            -- timeout (fixedTimeout), only event streams get it.
+            handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
+            if is_upgrade then
+                balancer_settings = TUNNEL_POLICY_PREFIX .. (balancer_settings or "")
+            end
+        end
+        return dispatch(route, upstream, upstream_id, target, r, balancer_settings, must_close, streaming_suffix)
+    end
+
+    --- This is a separate function because it creates a closure, with which LuaJIT could not compile forward().
+    local function continue_in(location, arguments)
+        local request_key = handover.place()
+        moved_requests[request_key] = arguments
+        peers.defer(function() moved_requests[request_key] = nil end)
+        return ngx.exec(location)
     end
 
     function self.forward(host, route, captures, path, scheme, matched_version, r)
@@ -179,6 +257,7 @@ function _M.new(context, deps)
         -- For streaming, nginx.conf has a copy of the route's location, whose name has a suffix such as "_streamed". On a route with
         -- filters, the choice has already been made, and is in r.location_copy.
         local streaming_suffix = r and r.location_copy
+        local reads_body = false
         if body_bytes ~= 0 then
             if uploads and not r then
                 streaming_suffix = uploads.choose_copy(host, route, body_bytes)
@@ -197,60 +276,25 @@ function _M.new(context, deps)
                     return send_error(507, "no-body-space", BODY_RETRY_AFTER, r)
                 end
             end
+            reads_body = limited and not streamed and limited.reads_body_in_queue(upstream.runtime, body_bytes, get)
         end
-        if peers and not (r and r.cache_only) then
-            local ok, retry_after, reason = wait_for_admission(upstream, r)
-            local rejected = not ok and reject_unavailable(r, reason, retry_after)
-            if rejected then
-                return
-            elseif route.rewrite and upstream.runtime.has_concurrency_limit then
-                -- The path rewrite below may fail, and end the request while it holds a slot.
-                release_unless_dispatched(upstream_id)
+        if reads_body and not r then
+            if not route.profile and limited.exceeds_default_limit(body_bytes) then
+                return reasons.exit(ngx, 413, "body-too-large")
             end
+            local location = limited.location_for_waiting(route.profile)
+            if location then
+                return continue_in(location, { host, route, captures or false, path, scheme, upstream, upstream_id, body_bytes })
+            end
+            reads_body = false
         end
+        return admit_and_dispatch(host, route, captures, path, scheme, upstream, upstream_id, body_bytes, reads_body, r, streaming_suffix)
+    end
 
-        local snippet_has_set_path = r and r.keeps_path
-        local target -- the path and query for the backend; nil lets nginx build them
-        if route.rewrite and not snippet_has_set_path then
-            target = rewrite_target(route, captures, path) or nil
-        end
-        local lacks_upgrade = r and r.lacks_upgrade
-        if not r then
-            -- Remove the forwarding headers that the client may have forged. Usually nginx.conf clears the well-known ones, and
-            -- remove_forged can skip those. The exceptions are gateways with trusted proxies, and some profiles.
-            local has_trusted_proxies = scheme == "forwarded" -- such a gateway passes this word in place of "http" or "https"
-            local cleared_by_nginx = not has_trusted_proxies and not profiles_keeping_client_headers[route.profile or ""]
-            lacks_upgrade = remove_forged(cleared_by_nginx)
-            set_request_id()
-        end
-        local is_upgrade = not lacks_upgrade and (get("headgate_upgrade") or "") ~= ""
-        if is_upgrade then
-            upstream.runtime.serves_upgrades = true
-            if metrics and not handover.upstream() then -- a restarted request was counted at its first dispatch
-                metrics:track_upgrade()
-            end
-        else
-            skip_upgrade_maps()
-        end
-        local must_close = must_close_connection(upstream.runtime)
-        if must_close then
-            announce_close()
-        end
-        if body_bytes < 0 and route.maxBody then
-            route = copy_with_body_limit(route)
-        end
-        local balancer_settings = route.policy
-        -- Gateway API has no setting for the idle timeout of WebSockets and streams, so its routes get longer timeouts automatically.
-        local is_gateway_api_route = host.listener
-        if is_gateway_api_route then
-            -- Say which responses get the longer timeout: "unsized" means all responses without a Content-Length. If the user has set a
-            -- timeout (fixedTimeout), only event streams get it.
-            handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
-            if is_upgrade then
-                balancer_settings = TUNNEL_POLICY_PREFIX .. (balancer_settings or "")
-            end
-        end
-        return dispatch(route, upstream, upstream_id, target, r, balancer_settings, must_close, streaming_suffix)
+    --- The rewrite_by_lua handler of the "_waiting" locations.
+    function self.continue()
+        local host, route, captures, path, scheme, upstream, upstream_id, body_bytes = unpack(moved_requests[handover.place()])
+        return admit_and_dispatch(host, route, captures or nil, path, scheme, upstream, upstream_id, body_bytes, true)
     end
 
     --- Send a request that failed with r.status to another upstream, for example to fetch an error page.

@@ -12,6 +12,8 @@ local find = string.find
 local _M = {}
 
 local NONE = {}
+-- The kernel's buffer for a socket takes a body of this size, and the close behind it.
+local UNREAD_BODY_BYTES = 16 * 1024
 
 -- route.pool identifies the connection pool by the backend's protocol. It is nil for plain HTTP/1.1.
 -- nginx reaches HTTP/2 backends with its gRPC module, so their pools have "_grpc" in the name.
@@ -56,6 +58,28 @@ function _M.new(config, upstreams)
         return nil
     end
 
+    --- "location /" enforces the default size limit for bodies, but its copies do not.
+    function self.exceeds_default_limit(length)
+        return config.default_body_limit > 0 and length > config.default_body_limit
+    end
+
+    --- Report whether a buffered body must be read while its request waits in a queue. An HTTP/1 client's close cannot pass its unread
+    -- body, so the request would stay in the queue after the client has left.
+    function self.reads_body_in_queue(runtime, length, get)
+        local may_hide_close = length < 0 or length > UNREAD_BODY_BYTES
+        return may_hide_close and runtime.admission.queue_size > 0 and find(get("server_protocol"), "^HTTP/1") ~= nil
+    end
+
+    --- A request without filters has no location yet. It reads its body in one that has the route's limits for bodies.
+    -- @treturn string|nil nil if nginx.conf lacks the profile, or if "location /" streams bodies
+    function self.location_for_waiting(profile)
+        local has_location = config.profiles[profile] or not profile and not config.default_streams
+        if not has_location then
+            return nil
+        end
+        return "@" .. (profile or "headgate") .. "_waiting"
+    end
+
     --- The request's backend must have been picked, and wait for abandoned requests.
     -- @tparam string|nil profile the name of the route's normal location; nil for "location /"
     -- @treturn string|nil nil if the normal location should be used
@@ -65,10 +89,7 @@ function _M.new(config, upstreams)
         elseif profile then
             return "@" .. profile .. "_limited"
         end
-        -- "location /" enforces the default size limit for bodies, but its "_limited" copy does not. So leave a body that is too large in
-        -- "location /", where nginx rejects it.
-        local too_large = config.default_body_limit > 0 and length > config.default_body_limit
-        if too_large then
+        if self.exceeds_default_limit(length) then -- nginx rejects it in "location /"
             return nil
         end
         return "@headgate_limited"

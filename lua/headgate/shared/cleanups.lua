@@ -9,7 +9,7 @@ function _M.new(request_key)
     local self = { pending = 0 }
 
     --- Make sure that a function runs once, at the latest when the current request ends.
-    -- @tparam function cleanup must not yield
+    -- @tparam function cleanup must not yield, or use the variables of a function that is still running when nginx discards the coroutine
     -- @treturn function runs the cleanup now
     function self.defer(cleanup)
         local request = request_key()

@@ -137,27 +137,39 @@ local function wait_for_turn(self, waiter)
     return "client closed"
 end
 
+local function deadline_of(self, r)
+    return min(self.now() + self.queue_timeout, r and r.deadline or huge)
+end
+
 local function join_queue(self, r)
-    local deadline = min(self.now() + self.queue_timeout, r and r.deadline or huge)
+    local deadline = deadline_of(self, r)
     if self.queue.is_fair then
         return self.turns.join(self.queue, self.queue_size, deadline, r)
     end
     return self.queue:join(self.queue_size, deadline)
 end
 
-local function remove_from_queue(self, waiter)
-    if waiter.client then -- A push may have changed the kind of queue since the request joined it.
-        self.turns.leave(self.queue, waiter)
-    end
-    self.queue:remove(waiter)
+--- nginx may abort the request during the wait, so the removal also runs when the request ends. This function must have returned by then:
+-- lua-nginx-module resets an aborted coroutine's stack, including the variables that closures still share with it.
+-- @treturn function removes the waiter now
+local function defer_removal(self, waiter)
+    return self.defer(function()
+        if waiter.client then -- A push may have changed the kind of queue since the request joined it.
+            self.turns.leave(self.queue, waiter)
+        end
+        self.queue:remove(waiter)
+    end)
 end
 
-local function wait_in_queue(self, r)
+local function wait_in_queue(self, r, read_body)
     local waiter = join_queue(self, r)
     local outcome = "full"
     if waiter then
-        -- nginx may abort the request during the wait, so defer() also runs the removal when the request ends.
-        local leave_queue = self.defer(function() remove_from_queue(self, waiter) end)
+        local leave_queue = defer_removal(self, waiter)
+        if read_body then
+            self.queue:set_aside(waiter, read_body)
+            waiter.deadline = deadline_of(self, r) -- The time of the upload is not spent waiting for a peer.
+        end
         outcome = wait_for_turn(self, waiter)
         waiter.is_admitted = outcome == "admitted"
         leave_queue()
@@ -170,22 +182,26 @@ local function wait_in_queue(self, r)
     return outcome
 end
 
+--- Like enter(), but never wait, and count no rejection.
+function _M:enter_at_once()
+    -- A new request must not overtake the waiting requests, so it is admitted only if there is capacity for all of them too.
+    local waiting = self:waiting()
+    local has_spare_capacity = waiting == 0 or total_in_flight(self) + waiting - self.queue:count("uploading") < capacity(self)
+    local admitted = has_spare_capacity and self:try_enter()
+    return admitted
+end
+
 --- This may yield.
 -- @tparam table|nil r the request object of the route's filters. r.deadline is when the route's request timeout ends, in monotonic seconds.
+-- @tparam function|nil read_body is called if the request has to wait, once it has a place in the queue
 -- @treturn[1] boolean true: leave() must follow when the request has ended
 -- @treturn[2] boolean false: the request gets 503
 -- @treturn[2] number after how many seconds the client may try again
 -- @treturn[2] string|nil the failure reason, unless the upstream is just busy
-function _M:enter(r)
+function _M:enter(r, read_body)
     local at_upstream_limit = self.upstream_limit and total_in_flight(self) >= self.upstream_limit
-    if not at_upstream_limit then
-        -- A new request must not overtake the waiting requests, so it is admitted only if there is capacity for all of them too.
-        local waiting = self:waiting()
-        local has_spare_capacity = waiting == 0 or total_in_flight(self) + waiting < capacity(self)
-        local admitted = has_spare_capacity and self:try_enter()
-        if admitted then
-            return true
-        end
+    if not at_upstream_limit and self:enter_at_once() then
+        return true
     end
     -- Only the limit per peer has a queue. If there is no limit per peer, other workers must have filled the whole upstream since
     -- at_upstream_limit was computed.
@@ -194,7 +210,7 @@ function _M:enter(r)
         self.runtime:count_event("broken")
         return false, MIN_RETRY_AFTER_SECONDS
     end
-    local outcome = wait_in_queue(self, r)
+    local outcome = wait_in_queue(self, r, read_body)
     if outcome == "admitted" then
         return true
     elseif outcome == "gone" then

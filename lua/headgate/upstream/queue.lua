@@ -31,6 +31,7 @@ function _M.new(id, deps)
         -- shared counter that publish() writes to.
         length = { value = 0 },
         oldest = { value = NO_TICKET },
+        uploading = { value = 0 }, -- how many requests have a place, but are set aside until their body has arrived
         newcomers = { value = 0 }, -- how many requests have joined a fair queue as the only one of their client
         waiters = {}, -- a heap; the field `first` is its top
         arrivals = 0,
@@ -83,6 +84,20 @@ local function update_first(self)
     end
 end
 
+local function line_up(self, waiter)
+    heap.insert(self.waiters, waiter)
+    update_first(self)
+end
+
+local function step_out(self, waiter)
+    local was_first = waiter == self.first
+    heap.remove(self.waiters, waiter)
+    update_first(self)
+    if was_first then
+        self:wake()
+    end
+end
+
 --- Keep the dict key of the tickets, if it exists. Call this at least every ten minutes while the upstream exists.
 function _M:renew()
     self.deps.dict:expire(self.ticket_key, TICKET_KEY_SECONDS)
@@ -109,8 +124,7 @@ function _M:join(limit, deadline, choose_ticket)
         ticket = choose_ticket and choose_ticket(drawn) or drawn, arrival = self.arrivals,
         deadline = deadline, semaphore = self.deps.semaphore.new(0),
     }
-    heap.insert(self.waiters, waiter)
-    update_first(self)
+    line_up(self, waiter)
     return waiter
 end
 
@@ -122,12 +136,20 @@ function _M:skip_to(ticket)
     end
 end
 
+--- Let all other requests pass while upload() runs. The waiter keeps its place and its ticket.
+function _M:set_aside(waiter, upload)
+    step_out(self, waiter)
+    self:add("uploading", 1)
+    upload() -- If the request ends in here, only remove() follows.
+    self:add("uploading", -1)
+    line_up(self, waiter)
+end
+
 function _M:remove(waiter)
-    local was_first = waiter == self.first
-    heap.remove(self.waiters, waiter)
-    update_first(self)
-    if was_first then
-        self:wake()
+    if waiter.position then
+        step_out(self, waiter)
+    else
+        self:add("uploading", -1)
     end
     self:add("length", -1)
 end

@@ -411,7 +411,7 @@ function runtime:set_observer(algorithm)
 end
 
 function runtime:idle()
-    return self.total_own_in_flight <= 0 and self.admission.running <= 0 and not self.admission.queue.first
+    return self.total_own_in_flight <= 0 and self.admission.running <= 0 and self.admission.queue.length.value <= 0
 end
 
 return _M

@@ -56,6 +56,12 @@ describe("the disk space for bodies", function()
         end
     end
 
+    it("keeps nothing of a host whose requests have ended", function()
+        assert.is_true(start_upload("preview.test", 1))
+        end_all_requests()
+        assert.same({ {}, {} }, { space.file_count_by_host, space.worker_kib })
+    end)
+
     it("divides the temporary files among the hosts, and frees them", function()
         local function fill(host)
             local admitted = 0

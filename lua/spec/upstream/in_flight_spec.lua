@@ -238,6 +238,23 @@ describe("peers", function()
             assert.is_nil(proxy.dict:get("ticket/u"))
         end)
 
+        it("count an unfinished upload in the queue, let others pass it, and begin its timeout afterwards", function()
+            local worker = new_worker()
+            local runtime = worker:runtime("u", { peers = { "a:1" }, limits = { peer = 1, queue = 1, queueMs = 200 } })
+            admit(runtime)
+            local upload_ended
+            assert.is_false((runtime.admission:enter(nil, function()
+                assert.is_false((admit(runtime)))
+                runtime.admission:leave()
+                assert.is_true(admit(runtime))
+                assert.equal(1, runtime:describe().queued)
+                clock.at = clock.at + 30
+                upload_ended = clock.at
+            end)))
+            assert.near(upload_ended + 0.2, clock.at, 0.01)
+            assert.same({ 0, 0 }, { runtime.admission:waiting(), runtime.admission.queue:count("uploading") })
+        end)
+
         it("release a request that was waiting when the limits were removed", function()
             local _, busy = busy_runtime()
             local worker

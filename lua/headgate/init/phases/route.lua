@@ -73,7 +73,7 @@ local global_rule_deps = {
 _M.set_headers = global_rules.header_filter(global_rule_deps)
 
 --- Build a routing handler. There are two: one for client traffic, and one for `headgate explain`. `deps` holds what differs between them,
--- and a field that is missing turns its feature off.
+-- and a field that is missing turns its feature off. The second result continues with a request that has moved to a "_waiting" location.
 local function new_route_handler(deps)
     local context = {
         ngx = ngx, variables = variables, config = config, state = state, shedding = deps.shedding,
@@ -102,10 +102,11 @@ local function new_route_handler(deps)
         loose_screen = config.loose_paths and loose_screen.new(unrecorded_router, config.loose_paths),
         misdirected = config.passthrough and passthrough.misdirected,
     })
-    return regex_budget.timed(global_rules.around(serve_request, global_rule_deps, deps.on_global_rejection))
+    local handler = regex_budget.timed(global_rules.around(serve_request, global_rule_deps, deps.on_global_rejection))
+    return handler, regex_budget.timed(backend_selector.continue)
 end
 
-local route_client_request = new_route_handler({
+local route_client_request, continue_routing = new_route_handler({
     router = make_listener_aware(router),
     upstreams = upstreams,
     ip_allow_lists = ip_allow_lists,
@@ -126,6 +127,9 @@ local route_client_request = new_route_handler({
         continues_handshake = balancing.logins.continues_handshake,
     }),
 })
+
+--- The rewrite_by_lua handler of the locations in which a request with a large body waits for a Service.
+_M.wait = continue_routing
 
 if config.http3 then
     route_client_request = stream_end.around(route_client_request, {

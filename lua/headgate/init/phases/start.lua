@@ -17,6 +17,7 @@ local orphaned_series = require "headgate.telemetry.orphaned_series"
 local overload = require "headgate.init.parts.overload"
 local quic = require "headgate.listener.quic"
 local random = require "headgate.ffi.random"
+local remove_orphaned_files = require "headgate.ffi.orphaned_files"
 local resources = require "headgate.init.parts.resources"
 local saved = require "headgate.init.parts.saved"
 local siblings = require "headgate.control.siblings"
@@ -83,6 +84,16 @@ local function clean_shared_memory()
     end
 end
 
+-- A worker that dies is normally replaced, so the first call finds its files. One from before a reload is not, but its counts are cleared.
+local losses_at_last_cleanup
+local function clean_body_folder()
+    local losses = counters:losses()
+    if config.body_folder and losses ~= losses_at_last_cleanup then
+        losses_at_last_cleanup = losses
+        remove_orphaned_files(config.body_folder, yield)
+    end
+end
+
 local function tick()
     gc_tuner:tick()
     overload.tick()
@@ -98,6 +109,7 @@ local function tick()
     local check_upstream = saw_deletion and keep_or_evict_upstream or nil
     peer_registry:sweep(check_upstream, state.yield)
     clean_shared_memory()
+    clean_body_folder()
 end
 
 --- nginx calls this once a second, and one last time when the worker begins to exit.

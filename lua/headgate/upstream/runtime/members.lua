@@ -25,7 +25,7 @@ local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
 local LOAD_AWARE_ALGORITHMS = { least_conn = true, p2c = true, ewma = true }
 -- The numbers that a queue publishes (queue.lua), by the names of their counters, as in "shop/web/80|queue". Workers of the previous
 -- release use the names too.
-local QUEUE_COUNTERS = { queue = "length", ticket = "oldest", newcomers = "newcomers" }
+local QUEUE_COUNTERS = { queue = "length", ticket = "oldest", uploading = "uploading", newcomers = "newcomers" }
 
 -- Return the pushed ejection settings with their defaults filled in. The second result is the lowest status that the log phase must
 -- examine; it skips responses with a lower status to save time. That status is 499, unless the settings name a lower one, such as 429.
