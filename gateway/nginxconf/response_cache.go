@@ -68,8 +68,28 @@ func (c conf) writeCacheZones(w *writer) {
 		"lua_shared_dict headgate_cache 8m;",
 		`map "" $hg_cache { default off; }`,
 		`map "" $hg_cache_key { default ""; }`,
+		"upstream headgate_nobody { server unix:/dev/null down; }",
 		"",
 	)
+}
+
+// writeCachePeekLocation writes the location in which filter/cache/peek.lua looks a key up. It has no backend, so it never stores
+// anything. It must be in a server that no client's request can reach, because it serves any key.
+func (c conf) writeCachePeekLocation(w *writer) {
+	if !c.usesCache() {
+		return
+	}
+	w.block("location = /cached", func() {
+		w.lines(
+			"rewrite_by_lua_block { headgate.select_cache_entry() }",
+			"proxy_cache $hg_cache;",
+			"proxy_cache_key $hg_cache_key;",
+			"proxy_cache_background_update on;", // so that an entry that may be served while it is refreshed counts as STALE
+			"proxy_hide_header Headgate-Cached;",
+			"add_header Headgate-Cached $upstream_cache_status:$upstream_addr always;",
+			"proxy_pass http://headgate_nobody;",
+		)
+	})
 }
 
 // nginx ignores the backend's cache headers, so it stores a response only if Lua gives it a lifetime.

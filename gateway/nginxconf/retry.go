@@ -35,5 +35,6 @@ func (c conf) writeRetryTestServer(w *writer) {
 			"    return 204;",
 			"}",
 		)
+		c.writeCachePeekLocation(w)
 	})
 }

@@ -59,7 +59,7 @@ local _M = {
     calls_socket = nil, -- the internal socket for HTTP calls made from Lua (calls.lua)
     saved_folder = nil, -- where quotas and logouts are stored
     bindings_folder = nil, -- where client IP bindings are stored; it is in memory, so that no request waits for a disk
-    retry_socket = nil, -- the internal socket for retries (spare_try.lua)
+    retry_socket = nil, -- the internal socket for the test of retries (spare_try.lua), and for lookups in the cache (peek.lua)
 }
 
 return _M

@@ -16,8 +16,13 @@ local with_body_limit = require("headgate.upstream.route_policy").with_body_limi
 local _M = {}
 
 --- Idle connections can exhaust an endpoint too, so the workers divide an endpoint's concurrency limit among them.
-local function must_close_connection(runtime)
-    return runtime.has_peer_limit and runtime:exceeds_keepalive_share()
+local function must_close_connection(runtime, r)
+    if not runtime.has_peer_limit then
+        return false
+    elseif r and r.awaited_upstream then -- Nobody knows how many connections this worker will have after the wait.
+        return runtime.keepalive_share < runtime.peer_limit
+    end
+    return runtime:exceeds_keepalive_share()
 end
 
 -- Seconds after which a client may try a large body again.
@@ -37,8 +42,10 @@ end
 --   random          works like math.random
 --   rewrite_target  applies the route's path rewrite; see rewrite_target.lua
 --   peers           counts requests in progress per endpoint (upstream/peers.lua); nil if requests must not be counted
+--   is_login        reports whether the request is a step of a Windows login
 --   bodies          limits the disk space of request bodies (bodies.lua); nil if there is no limit
--- @treturn table with forward, continue and divert. The caller must set its field route_again, a function(scheme) that restarts routing.
+-- @treturn table with forward, continue, await_admission and divert. The caller must set its field route_again, a function(scheme) that
+--   restarts routing.
 function _M.new(context, deps)
     local ngx = context.ngx
     local var = ngx.var
@@ -78,8 +85,30 @@ function _M.new(context, deps)
         return true
     end
 
+    local function record_slot(r)
+        var.headgate_peer = ADMITTED
+        if r and r.cache then
+            r.has_slot = true -- The cache releases it after a hit.
+        end
+    end
+
+    --- @return whether the request is admitted; if not, also the value for its Retry-After header, and the failure reason
+    local function take_slot(upstream, r, read_body)
+        local ok, retry_after, reason = upstream.runtime.admission:enter(r, read_body)
+        if ok then
+            record_slot(r)
+        end
+        return ok, retry_after, reason or "backend-busy"
+    end
+
+    --- A Windows login is never cached, and must not wait while it holds one of the few pools for logins.
+    local function may_be_cached(r)
+        local method = r.cache and get("request_method")
+        return (method == "GET" or method == "HEAD") and body_length() == 0 and not deps.is_login()
+    end
+
     --- If X-Accel-Redirect has restarted the request, first release the slot of its previous backend request.
-    -- @return whether the request is admitted; if not, also the value for its Retry-After header, and the failure reason
+    -- @return the same as take_slot()
     local function wait_for_admission(upstream, r, read_body)
         if peers.any_counted then -- false as long as no upstream counts its requests in progress
             peers:finished(handover.upstream() or "", NO_STATUS, get)
@@ -89,11 +118,23 @@ function _M.new(context, deps)
         if not has_concurrency_limit then
             return true
         end
-        local ok, retry_after, reason = upstream.runtime.admission:enter(r, read_body)
-        if ok then
-            var.headgate_peer = ADMITTED
+        local admission = upstream.runtime.admission
+        if not (r and admission.queue_size > 0 and may_be_cached(r)) then
+            return take_slot(upstream, r, read_body)
+        elseif admission:enter_at_once() then
+            record_slot(r)
+        else
+            -- The cache key is known only after all filters. The cache then calls await_admission(), unless it can respond.
+            r.awaited_upstream = upstream
         end
-        return ok, retry_after, reason or "backend-busy"
+        return true
+    end
+
+    function self.await_admission(r)
+        local ok, retry_after, reason = take_slot(r.awaited_upstream, r)
+        if not ok then
+            reject_unavailable(r, reason, retry_after) -- On a route with a cache, this sends nothing yet.
+        end
     end
 
     --- Register a cleanup that releases the concurrency slot if the request ends before it is dispatched, which happens when the path
@@ -173,7 +214,7 @@ function _M.new(context, deps)
         else
             skip_upgrade_maps()
         end
-        local must_close = must_close_connection(upstream.runtime)
+        local must_close = must_close_connection(upstream.runtime, r)
         if must_close then
             announce_close()
         end

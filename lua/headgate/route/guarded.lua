@@ -52,7 +52,7 @@ function _M.new(context, deps)
         ngx = ngx, get = get, set = context.variables.set, clients = deps.clients,
         answer = send_error, lack_backend = responses.reject_unavailable, reject_if_ambiguous = reject_if_ambiguous,
         redirect_to_https = responses.redirect_to_https, redirect_to_origin = responses.redirect_to_origin,
-        forward = forward, divert = deps.backend.divert,
+        forward = forward, divert = deps.backend.divert, await_admission = deps.backend.await_admission,
         note = explain and explain.note,
         isolate_login = isolate_login and function(route) isolate_login(route, context.handover.upstream()) end,
     }

@@ -28,6 +28,7 @@ local NO_RESPONSE_STATUS = 0
 --   free      function() returns how many bytes may still be written to the cache's disk
 --   small_bytes  the size of the responses that may still be stored once only the disk's reserve is free
 --   downloads bounds the responses of unknown length; see downloads.lua
+--   peek_socket  the internal socket for filter/cache/peek.lua
 -- @treturn table Its functions take `lookup`, the cache filter's state for one request. The filter sets two fields that are read here:
 --   cache_only  true if the request may only be served from the cache, and must not reach a backend
 --   conf        the filter's settings for the route, which include the callback on_background_update
@@ -39,6 +40,8 @@ function _M.new(deps)
         small_bytes = deps.small_bytes,
         free = deps.free,
         watch = deps.downloads.watch,
+        peek_socket = deps.peek_socket,
+        defer = deps.peers.defer,
         stored_at = cache_entry.stored_at,
         keep = cache_entry.keep,
         stream = cache_entry.stream,
@@ -127,6 +130,12 @@ function _M.new(deps)
         end
     end
 
+    --- Release the request's place in its upstream's concurrency limit, and clear the variable that records it.
+    function self.release_slot(lookup)
+        deps.peers:finished(lookup.upstream_id, NO_RESPONSE_STATUS, deps.get)
+        ngx.var.headgate_peer = ""
+    end
+
     function self.finish(lookup)
         lookups[current_request_id()] = nil
         deps.downloads.forget(lookup)
@@ -135,10 +144,9 @@ function _M.new(deps)
         end
         -- The upstream is still hidden if the client has left while its request was waiting for another request to fill the cache.
         -- The request may hold a place in the upstream's concurrency limit. The log phase normally releases that place, but it cannot
-        -- find a hidden upstream. So release the place here, and clear the variable that records it.
+        -- find a hidden upstream.
         if lookup.upstream_is_hidden and not lookup.cache_only then
-            deps.peers:finished(lookup.upstream_id, NO_RESPONSE_STATUS, deps.get)
-            ngx.var.headgate_peer = ""
+            self.release_slot(lookup)
         end
     end
 

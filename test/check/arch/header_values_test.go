@@ -11,6 +11,7 @@ import (
 // value through a variable, so only the modules that write to a socket of their own may begin a header line.
 func TestLuaPutsNoLineBreakIntoHeaders(t *testing.T) {
 	writeToOwnSocket := []string{
+		"lua/headgate/filter/cache/peek.lua",
 		"lua/headgate/upstream/client.lua", "lua/headgate/upstream/probe.lua", "lua/headgate/upstream/spare_try.lua",
 	}
 	headerAfterLineBreak := regexp.MustCompile(`\\r\\n([A-Za-z-]+:|%s|" *\.\.)`)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
 )
 
 func shortQueue(length int) string {
@@ -25,8 +26,14 @@ func (s *site) beginFrom(from sender, n int, path string) pending {
 	return s.beginWith(s.HTTPClient(), n, httpclient.Request{URL: s.ingressURL() + path, From: from.address, Header: from.header})
 }
 
-func TestAnIdleClientPassesAnEagerOne(t *testing.T) {
+func TestTheFairQueue(t *testing.T) {
 	t.Parallel()
+	g := startGateway(t, oneWorker)
+	t.Run("an idle client passes an eager one", func(t *testing.T) { checkIdleClients(t, g) })
+	t.Run("clients with one request keep their order", func(t *testing.T) { checkSingleRequests(t, g) })
+}
+
+func checkIdleClients(t *testing.T, g *product.Gateway) {
 	for name, c := range map[string]struct{ eager, eagerAgain, idle sender }{
 		"by address, whatever the user agent": {
 			eager:      sender{"127.0.0.2", nil},
@@ -40,9 +47,8 @@ func TestAnIdleClientPassesAnEagerOne(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			const length = 30
-			s := newSite(t, oneWorker.Get(t))
+			s := newSite(t, g)
 			if c.eager.header != nil {
 				s.limitKeys("[{concurrent: 100, by: consumer}]")
 				s.ingressAnnotations = "headgate.io/policies: keys"
@@ -67,10 +73,9 @@ func TestAnIdleClientPassesAnEagerOne(t *testing.T) {
 	}
 }
 
-func TestAFairQueueIsPlainForClientsWithOneRequest(t *testing.T) {
-	t.Parallel()
+func checkSingleRequests(t *testing.T, g *product.Gateway) {
 	const length = 4
-	s := newSite(t, oneWorker.Get(t))
+	s := newSite(t, g)
 	p := s.startPod("busy")
 	s.apply(shortQueue(length)+fair, p)
 	s.begin(1, s.ingressURL()+"/hold")

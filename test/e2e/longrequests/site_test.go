@@ -21,13 +21,12 @@ import (
 
 var shared = product.Shared[*product.Gateway]{Start: func(tb testing.TB) *product.Gateway { return startGateway(tb, "") }}
 
-// Several workers skip one that stalls, so only a single worker keeps the order of a queue on a busy machine.
-var oneWorker = product.Shared[*product.Gateway]{Start: func(tb testing.TB) *product.Gateway {
-	return startGateway(tb, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}")
-}}
+// Workers skip one that stalls, so only a single worker keeps the order of a queue on a busy machine. A reload adds a second, so a test
+// that relies on this has a gateway of its own.
+const oneWorker = "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}"
 
 func TestMain(m *testing.M) {
-	os.Exit(product.Isolate(func() int { return oneWorker.Stop(shared.Stop(m.Run())) }, product.Headgate))
+	os.Exit(product.Isolate(func() int { return shared.Stop(m.Run()) }, product.Headgate))
 }
 
 func startGateway(tb testing.TB, settings string) *product.Gateway {
@@ -162,6 +161,8 @@ func (s *site) failures(reason string) int {
 //
 //	/hold    waits until release is called, or the proxy closes the connection
 //	/stream  does the same after the first part of the response
+//	/varies  responds at once too, with a Vary header
+//	/large   responds with 15 MiB
 //	/crash   breaks the connection after the first part of the response
 type pod struct {
 	*backend.Backend
@@ -183,6 +184,12 @@ func (s *site) startPod(name string) *pod {
 			_ = http.NewResponseController(w).Flush()
 		}
 		switch r.URL.Path {
+		case "/varies":
+			w.Header().Set("Vary", "Accept-Language")
+		case "/large":
+			const size = 15 << 20 // more than the buffers of a connection
+			w.Header().Set("Content-Length", strconv.Itoa(size))
+			_, _ = w.Write(make([]byte, size))
 		case "/crash":
 			panic(http.ErrAbortHandler)
 		case "/hold", "/stream":

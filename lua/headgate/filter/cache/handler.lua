@@ -9,12 +9,15 @@ local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
 local cache_key = require "headgate.filter.cache.key"
 local location = require "headgate.filter.cache.location"
+local peek = require "headgate.filter.cache.peek"
 local store = require "headgate.filter.cache.store"
 local zones = require "headgate.filter.cache.zones"
 
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE, FIRST_ERROR = 502, 503, 400
+-- Seconds. A request gets this only if its entry is evicted just after it was found.
+local BUSY_RETRY_AFTER = 1
 -- This table has an entry for each value of $upstream_cache_status. The entry is true if nginx serves a cached response without waiting
 -- for the backend, and false if the backend has responded.
 local IS_SERVED_FROM_CACHE = {
@@ -85,6 +88,7 @@ function _M.new(pdk)
     local response_store = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = nginx_cache })
     local first_generation = first_generation_of(dict, pdk.sign)
     local increment_batched = new_batched_counter(pdk.later)
+    local refreshers = {} -- the keys of the stale entries that a request of this worker will refresh, once it has left a queue
     local hooks = {}
 
     local function on_background_update(cache_state)
@@ -119,7 +123,9 @@ function _M.new(pdk)
         }
     end
 
-    local function start_lookup(conf, r, cache_state)
+    --- @treturn string|false the zone; false if the request bypasses the cache
+    -- @return the key, which is valid until the request yields
+    local function find_entry(conf, r, cache_state)
         local hash = key_builder.begin_with_url(r)
         cache_state.url = url_id(conf.namespace, hash)
         cache_state.cache_only = r.cache_only
@@ -143,10 +149,34 @@ function _M.new(pdk)
         cache_state.error_page_statuses = r.intercepts
         -- After a response that could not be stored, the requests for that variant bypass the cache for a while.
         local use_cache, generation = response_store.may_use_cache(cache_state)
-        if use_cache then
-            nginx_cache.begin(cache_state, zone_map:of(conf.namespace, hash), key_builder.finish(generation or first_generation))
+        if not use_cache then
+            return false
         end
-        return use_cache
+        return zone_map:of(conf.namespace, hash), key_builder.finish(generation or first_generation)
+    end
+
+    local function begin_refresh(key)
+        refreshers[key] = true
+        return nginx_cache.defer(function() refreshers[key] = nil end)
+    end
+
+    --- Let a request wait for its full Service, unless the cache can respond. Of the requests for a stale entry, one waits, so that the
+    -- entry is refreshed, and the others get it at once.
+    -- @return the same as find_entry()
+    local function wait_unless_cached(conf, r, zone, key)
+        key = zone and tostring(key)
+        local state = zone and peek.state_of(ngx, nginx_cache.peek_socket, zone, key)
+        if state == "fresh" or state == "stale" and refreshers[key] then
+            r:lack_backend("backend-busy", BUSY_RETRY_AFTER)
+            r.cache.cache_only = true
+            return zone, key
+        end
+        local end_refresh = state and begin_refresh(key)
+        r.phase.await_admission(r)
+        if end_refresh then
+            end_refresh()
+        end
+        return find_entry(conf, r, r.cache) -- The URL may have been invalidated meanwhile, or have turned out to be uncacheable.
     end
 
     function hooks.ready(conf, r)
@@ -155,8 +185,13 @@ function _M.new(pdk)
                 .. "), unless the request has cookies, credentials or a signature that no "
                 .. "check has verified")
         end
-        local uses_cache = start_lookup(conf, r, r.cache)
-        if not uses_cache then
+        local zone, key = find_entry(conf, r, r.cache)
+        if r.awaited_upstream then
+            zone, key = wait_unless_cached(conf, r, zone, key)
+        end
+        if zone then
+            nginx_cache.begin(r.cache, zone, key)
+        else
             -- Turn proxy_cache off explicitly. If the request has been rewritten to this route, its previous route may have turned it on.
             ngx.var.hg_cache = "off"
             return r.cache_only and r:answer(UNAVAILABLE, r.no_backend_reason, r.retry_after)
@@ -213,6 +248,10 @@ function _M.new(pdk)
         local cache_status = was_looked_up and get("upstream_cache_status") or nil
         nginx_cache.resume(cache_state) -- restores the upstream's ID, which is still hidden after a hit
         if IS_SERVED_FROM_CACHE[cache_status] then
+            -- A slow client must not keep a pod idle. A stale response keeps its place, for the update in the background.
+            if r.has_slot and cache_status ~= "STALE" then
+                nginx_cache.release_slot(cache_state)
+            end
             nginx_cache.restore_status(cache_state) -- if a stale entry has replaced a 5xx, put that status back into $upstream_status
             local stored_for = math.max(0, ngx.time() - nginx_cache.stored_at())
             ngx.header["Age"] = stored_for + age_of(get("upstream_http_age"))
@@ -222,6 +261,8 @@ function _M.new(pdk)
             -- Change that to 503 too.
             if cache_status and ngx.status == BAD_GATEWAY then
                 ngx.status = UNAVAILABLE
+            end
+            if cache_status then
                 r:set_reason(r.no_backend_reason)
             end
             ngx.header["Retry-After"] = r.retry_after

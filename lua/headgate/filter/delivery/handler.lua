@@ -99,6 +99,9 @@ function _M.new(pdk)
         if policy.total and policy.total <= 0 then
             return tries.fail(GATEWAY_TIMEOUT, policy) -- no time is left for even one try
         end
+        if r.awaited_upstream then -- The wait in the queue is still to come, and counts too.
+            policy.deadline = r.deadline
+        end
         policy.streamed = conf.attempts and buffer_or_stream_body(r) -- only a retry needs the body a second time
         if not conf.tls then
             return tries.begin(policy)

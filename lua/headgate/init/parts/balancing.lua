@@ -145,6 +145,7 @@ end
 local SMALL_RESPONSE_BYTES = 1024 * 1024
 local response_cache = config.cache_folder and cache.new({
     ngx = ngx, get = get_variable, set = variables.set, handover = handover, peers = peer_registry,
+    peek_socket = config.retry_socket,
     tries = policy_tries, space = config.cache_space, small_bytes = SMALL_RESPONSE_BYTES, free = free_cache_disk,
     downloads = downloads.new({
         current = download.current, small_bytes = SMALL_RESPONSE_BYTES, large_bytes = config.cache_space / 16, free = free_cache_disk,

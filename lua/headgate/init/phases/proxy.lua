@@ -11,6 +11,7 @@ local core = require "headgate.init.parts.core"
 local filtering = require "headgate.init.parts.filtering"
 local framing = require "headgate.upstream.framing"
 local is_surely_complete = require("headgate.ffi.outcome").is_surely_complete
+local peek = require "headgate.filter.cache.peek"
 local reasons = require "headgate.telemetry.reason"
 local response_buffering = require "headgate.ffi.response_buffering"
 local response_end = require "headgate.http.response_end"
@@ -139,6 +140,10 @@ _M.call, _M.end_call = calls.server({
 })
 
 _M.error_page = filters.error
+
+function _M.select_cache_entry()
+    peek.select_entry(ngx)
+end
 
 --- The rewrite_by_lua handler for a 500 that nginx generated. It responds with 507 if the request body ran out of disk space. nginx.conf
 -- calls it only if that space is limited, so body_space is not nil.

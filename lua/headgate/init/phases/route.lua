@@ -88,6 +88,7 @@ local function new_route_handler(deps)
     local ambiguity_check = ambiguity.new({ router = unrecorded_router, filters = filters, loose = config.loose_paths })
     local backend_selector = backend.new(context, {
         upstreams = deps.upstreams, random = balancing.logins.random, peers = deps.peers, bodies = deps.body_space,
+        is_login = balancing.logins.is_login,
         rewrite_target = rewrite_target.new({
             ngx = ngx, get = get_variable, re_find = find_or_respond_503, on_rewrite = deps.on_rewrite,
         }),
