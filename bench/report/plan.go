@@ -32,6 +32,7 @@ func plan() []benchmark {
 		{"tail", "bin/bench-cpu -scenario tail-latency -pairs 5"},
 		{"scrape", "bin/bench-cpu -scenario scrape -pairs 15"},
 		{"balancing", "bin/bench-balancing"},
+		{"crawlers", "bin/bench-crawlers"},
 		{"memory", "bin/bench-idle -memory"},
 		{"propagation", "bin/bench-propagation -events 100"},
 		{"rollout", "bin/bench-rollout -requests 50000"},

@@ -9,6 +9,7 @@ export const synonyms = {
   "turn on": "enable",
   remove: "delete, hide, strip, decommission",
   block: "deny, ban, blacklist, blocklist",
+  crawler: "bot, scraper, spider",
   exempt: "exclude, skip, except, bypass",
   preserve: "keep, retain",
   upgrade: "update",

@@ -29,6 +29,7 @@ var fixtures = map[string]func(*host){
 	"certificates":        (*host).startCA,
 	"common-tasks":        (*host).prepareCommonTasks,
 	"control-plane":       (*host).startFirstControlPlaneNode,
+	"crawlers":            (*host).startAnubisMock,
 	"floating-ips":        (*host).startHetznerMock,
 	"from-ingress-nginx":  (*host).startCluster,
 	"from-other-gateways": (*host).startClusterWithGatewayAPI,
