@@ -2,6 +2,7 @@ package envoygateway
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -95,7 +96,10 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		}
 		g.From = append(g.From, spec)
 	}
-	if hasPrivateService(specs) { // Do not publish such a Gateway.
+	class := specs.get(envoyServicePath + "loadBalancerClass")
+	makesPrivate := func(patch framework.Field) bool { return framework.IsPrivate(patch.Get("value.spec"), "") }
+	if slices.ContainsFunc(serviceMaps(specs, "patch"), makesPrivate) ||
+		specs.get(envoyServicePath+"type").Text() == "ClusterIP" || class.Text() == "tailscale" {
 		// Report this on the Gateway, not on the EnvoyProxy, because other Gateways may override these settings.
 		g.Source.Get("spec.listeners").
 			FailClosed("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, but headgate would expose its copy at the edge; " +
@@ -106,7 +110,7 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		g.Source.Get("spec.listeners").FailClosed("its EnvoyProxies cannot be merged with certainty, and may restrict its clients; " +
 			"read the live cluster with --kubeconfig")
 	}
-	descriptions := []framework.Field{specs.get(envoyServicePath + "loadBalancerSourceRanges")}
+	descriptions := []framework.Field{specs.get(envoyServicePath + "loadBalancerSourceRanges"), class}
 	for _, patch := range serviceMaps(specs, "patch") {
 		if _, isMerged := patch.Key("value").Peek().(framework.Map); !isMerged { // The operations of a JSON patch are not analyzed.
 			patch.FailClosed("this patch may restrict access; set loadBalancerSourceRanges in envoyService instead")
@@ -122,18 +126,9 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		annotatedIPs = cmp.Or(annotatedIPs, convertServiceAnnotations(g, annotations))
 	}
 	c.Restrict(framework.RestrictionsOf(descriptions), cmp.Or(descriptions[0].Object(), specs[0].Object()).Name, g)
-	loadBalancerIP := specs.get(envoyServicePath + "loadBalancerIP").Text()
-	if len(g.Spec.Addresses) == 0 {
+	if loadBalancerIP := specs.get(envoyServicePath + "loadBalancerIP").Text(); len(g.Spec.Addresses) == 0 {
 		addGatewayAddresses(g, loadBalancerIP+","+annotatedIPs)
 	}
-}
-
-func hasPrivateService(specs policyStack) bool {
-	const noDefaultType = "" // a patch without a type leaves the Service's type unchanged
-	makesPrivate := func(patch framework.Field) bool { return framework.IsPrivate(patch.Get("value.spec"), noDefaultType) }
-	return slices.ContainsFunc(serviceMaps(specs, "patch"), makesPrivate) ||
-		specs.get(envoyServicePath+"type").Text() == "ClusterIP" ||
-		specs.get(envoyServicePath+"loadBalancerClass").Text() == "tailscale"
 }
 
 func addGatewayAddresses(g *framework.Gateway, list string) {
@@ -151,13 +146,10 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 		case framework.AsksForAddress(name):
 			addresses += "," + f.Text()
 		case strings.HasPrefix(name, "external-dns"):
-			infrastructure := cmp.Or(g.Spec.Infrastructure, &gatewayv1.GatewayInfrastructure{})
-			g.Spec.Infrastructure = infrastructure
-			if infrastructure.Annotations == nil {
-				infrastructure.Annotations = map[gatewayv1.AnnotationKey]gatewayv1.AnnotationValue{}
-			}
-			key := gatewayv1.AnnotationKey(name)
-			infrastructure.Annotations[key] = cmp.Or(infrastructure.Annotations[key], gatewayv1.AnnotationValue(f.Text()))
+			g.Spec.Infrastructure = cmp.Or(g.Spec.Infrastructure, &gatewayv1.GatewayInfrastructure{})
+			merged := map[gatewayv1.AnnotationKey]gatewayv1.AnnotationValue{gatewayv1.AnnotationKey(name): gatewayv1.AnnotationValue(f.Text())}
+			maps.Copy(merged, g.Spec.Infrastructure.Annotations) // The Gateway's own annotations win.
+			g.Spec.Infrastructure.Annotations = merged
 		}
 	}
 	return addresses

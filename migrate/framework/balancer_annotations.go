@@ -11,7 +11,7 @@ import (
 // control. Each of them may restrict clients, unless it is listed as harmless. A gap in these lists closes routes, and publishes none.
 var (
 	balancerAnnotation = lazyregexp.New(`(?i)^service\.|load-?balanc|lb[./-]|` +
-		`^((beta\.)?cloud\.google\.com|networking\.gke\.io|yandex\.cloud|[\w.-]*\.(oraclecloud\.com|civo\.com|cloudscale\.ch))/|` +
+		`^((beta\.)?cloud\.google\.com|networking\.gke\.io|yandex\.cloud|[\w.-]*\.(oraclecloud|civo|f5|vmware)\.com|[\w.-]*cloudscale\.ch)/|` +
 		`(allow|deny|(white|black|block)list|\bacl\b|firewall|security-?group|source-?range|cidr|mtls|internal|private|restrict)[^/]*$`)
 
 	// harmlessOwner matches the tools that only assign addresses, names or certificates.
@@ -29,7 +29,8 @@ var (
 		[\w-]*(health-?(check|probe)|health-monitor|timeout|algorithm)[\w-]* (check|sticky-sessions|connection-draining|access-log)-[\w-]+
 		cross-zone-load-balancing-enabled (target-group-)?attributes (nlb-)?target-type target-node-labels node-selector
 		enable-backend-keepalive manage-backend-security-group-rules lbmode liveness probe\w+ epselect
-		neg(-status)? backend-service target-pool (tcp|udp)-forwarding-rule
+		neg(-status)? backend-service target-pool (tcp|udp)-forwarding-rule alpn-policy listener-attributes\.[\w-]+ disable-tcp-reset
+		disable-load-balancer-floating-ip proxy-delegation lb-l7 service-strategy ip-addresses throttle (is-)?preserve(-source)?
 		topology-(mode|aware-hints) tolerate-unready-endpoints global(-sync-endpoint-slices)? shared affinity forwarding-mode`), "|") + `)$`)
 
 	// harmlessPair matches NAME=VALUE, for the names that are harmless only with one provider or one value. GKE itself records the
@@ -37,7 +38,7 @@ var (
 	harmlessPair = lazyregexp.New(`(?i)` + strings.Join(strings.Fields(`
 		^[^=]*((aws|do|scw)-load-?balancer-type|(hetzner\.cloud|cilium\.io)/type|oraclecloud\.com/load-balancer-type)=
 		^[^=]*(aws-load-balancer-subnets|azure-deny-all-except-load-balancer-source-ranges)=
-		^service\.kubernetes\.io/firewall-rule(-for-hc)?=
+		^service\.kubernetes\.io/firewall-rule(-for-hc)?= ^[^=]*security-list-management-mode=All$
 		^[^=]*(scheme|type|network)=(external|internet|internet-facing|public)$
 		^[^=]*(internal(-load-balancer)?|private|disable-public-network)=false$
 		^[^=]*(src-ranges-policy=allow|mtls-frontend-mode=disabled|acl-status=off)$`), "|"))
@@ -45,7 +46,8 @@ var (
 
 // choosesNetwork adds to the daemon's list. The daemon honours a pool's name, but a converted Gateway gets an address of another pool.
 func choosesNetwork(name, value string) bool {
-	return snapshot.ChoosesNetwork(name, value) || AsksForAddress(name) && strings.EqualFold(value, "internal")
+	isForBalancer := AsksForAddress(name) || balancerAnnotation.MatchString(name) && !mayRestrictClients(name, value)
+	return snapshot.ChoosesNetwork(name, value) || isForBalancer && strings.EqualFold(value, "internal")
 }
 
 func mayRestrictClients(name, value string) bool {

@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 	"headgate/internal/lazyregexp"
+	"headgate/migrate/report"
 )
 
 // The old gateway may be protected outside its routes, by its load balancer. This file converts source ranges, and closes the routes for
@@ -50,8 +51,13 @@ func RestrictionsOf(balancers ...[]Field) (r Restrictions) {
 }
 
 func (r *Restrictions) collect(f Field) {
-	if sourceRangesPath.MatchString(f.path) && len(NetworksOf(f)) > 0 {
+	switch text := f.peekText(); {
+	case sourceRangesPath.MatchString(f.path) && len(NetworksOf(f)) > 0:
 		r.Ranges = append(r.Ranges, f)
+	case annotationsPath.MatchString(f.path) && text != "": // such as a variable that is substituted later
+		r.Unknown = append(r.Unknown, f)
+	case strings.HasSuffix(f.path, "loadBalancerClass") && containsAny(text, []string{"internal", "private"}):
+		r.Networks = append(r.Networks, f)
 	}
 	for _, name := range f.Keys() {
 		switch part := f.Key(name); {
@@ -162,19 +168,21 @@ func (c *Conversion) servicesOf(workload *Object) []*Object {
 	})
 }
 
+func isWebPort(port Field) bool {
+	return slices.Contains([]string{"80", "443"}, port.Key("port").peekText())
+}
+
 func (c *Conversion) hasOnlyAdminPorts(s *Object) bool {
 	ports := s.Get("spec.ports").Items()
 	return len(ports) > 0 && !slices.ContainsFunc(ports, func(port Field) bool {
-		return !slices.Contains(c.product.AdminPorts, cmp.Or(port.Key("targetPort").peekText(), port.Key("port").peekText()))
+		return isWebPort(port) || !slices.Contains(c.product.AdminPorts, cmp.Or(port.Key("targetPort").peekText(), port.Key("port").peekText()))
 	})
 }
 
 func (c *Conversion) reviewBalancers() {
 	for _, workload := range slices.Concat(c.Workloads(), c.proxies) {
-		for _, s := range c.servicesOf(workload) {
-			if CountsAsBalancer(s) {
-				c.balancers[s.String()] = []Field{s.Field}
-			}
+		for _, s := range slices.DeleteFunc(c.servicesOf(workload), func(s *Object) bool { return !CountsAsBalancer(s) }) {
+			c.balancers[s.String()] = []Field{s.Field}
 		}
 	}
 	for key, services := range c.replacementServices {
@@ -189,7 +197,11 @@ func (c *Conversion) reviewBalancers() {
 	}
 	c.affectsAllRoutes = append(c.affectsAllRoutes, c.Restrict(RestrictionsOf(balancers...), c.product.Command+"-clients", c.gateways...)...)
 	for _, s := range c.Objects("Service") {
-		if r := RestrictionsOf([]Field{s.Field}); r.exist() && c.mayLeadToMissingProxy(s) {
+		r := RestrictionsOf([]Field{s.Field})
+		if isPrivateService(s) && len(c.proxies)+len(c.balancers) == 0 {
+			r.Unknown = append(r.Unknown, s.Get("spec.type"))
+		}
+		if r.exist() && c.mayLeadToMissingProxy(s) {
 			for _, f := range append(r.Ranges, r.Unknown...) {
 				c.CloseAll(f, "this Service may restrict clients, and may lead to %s; add the workload that it selects to the input", c.product.Name)
 			}
@@ -199,18 +211,17 @@ func (c *Conversion) reviewBalancers() {
 }
 
 // mayLeadToMissingProxy reports whether a load balancer's pods are not in the input, and may be the product's. That is assumed if its
-// selector names the product, or if it has a web port and the input does not show the product's proxy.
+// selector names the product. With a web port, it is also assumed if its names resemble the product's, or the input shows no proxy.
 func (c *Conversion) mayLeadToMissingProxy(s *Object) bool {
 	if c.ReadsCluster() || s.Get("spec.type").peekText() != "LoadBalancer" || c.balancers[s.String()] != nil || c.hasOnlyAdminPorts(s) {
 		return false
 	}
 	selector := s.Get("spec.selector")
 	isSelected := func(workload *Object) bool { return slices.Contains(c.servicesOf(workload), s) }
-	selects := func(name string) bool {
-		return slices.ContainsFunc(flattenValues("", selector), func(pair string) bool { return strings.HasSuffix(pair, "="+name) })
-	}
-	isWebPort := func(port Field) bool { return slices.Contains([]string{"80", "443"}, port.Key("port").peekText()) }
-	showsProxy := len(c.proxies)+len(c.balancers) > 0 || c.hasRelease
+	labels := report.CompactJSON(selector.value)
+	selects := func(name string) bool { return strings.Contains(labels, `:"`+name+`"`) }
+	word, _, _ := strings.Cut(c.product.Command, "-")
+	showsProxy := (len(c.proxies)+len(c.balancers) > 0 || c.hasRelease) && !strings.Contains(s.Name+labels, word)
 	isOfOtherRelease := slices.ContainsFunc(c.ReleasesIn(s.Namespace), func(release *Object) bool { return selects(releaseName(release)) })
 	mayBeProxy := selects(c.product.Command) || slices.ContainsFunc(c.product.Charts, selects) ||
 		!showsProxy && !isOfOtherRelease && selector.Exists() && slices.ContainsFunc(s.Get("spec.ports").Items(), isWebPort)

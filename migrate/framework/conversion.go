@@ -156,16 +156,13 @@ func (c *Conversion) productServesIngress(ingress *Object, class string) bool {
 	switch {
 	case hasIngressNginxAnnotations: // probably an Ingress of ingress-nginx, unless the class name clearly says otherwise
 		return isProductClass && !classIsAmbiguous
-	case classIsAmbiguous:
-		return isProductClass && c.hasSignsOfInstallation()
+	case classIsAmbiguous: // only with a sign that the product is installed
+		return isProductClass &&
+			(len(c.Workloads())+len(c.Values()) > 0 || slices.ContainsFunc(c.Objects("Ingress"), c.hasProductAnnotation))
 	case class == "" && c.servesClassless:
 		return true
 	}
 	return isProductClass
-}
-
-func (c *Conversion) hasSignsOfInstallation() bool {
-	return len(c.Workloads())+len(c.Values()) > 0 || slices.ContainsFunc(c.Objects("Ingress"), c.hasProductAnnotation)
 }
 
 func isACMESolver(o *Object) bool { return o.Labels["acme.cert-manager.io/http01-solver"] == "true" }

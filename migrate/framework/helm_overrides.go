@@ -24,12 +24,8 @@ func unreadPartsOf(values Field) (all []UnreadPart) {
 		if strings.HasPrefix(name, "global.") { // k3s and RKE2 set their image registry and networks there, which is not worth a finding.
 			return
 		}
-		part := UnreadPart{f, "this value is not read", !isHarmlessValue(name + "=" + value), name}
-		if part.MayRestrict {
-			part.Message += ", and may restrict access"
-		}
-		part.Message += "; write it into " + readField + ", and convert again"
-		all = append(all, part)
+		message := "the value " + name + " is not read; write it into " + readField + ", and convert again"
+		all = append(all, UnreadPart{f, message, !isHarmlessValue(name + "=" + value), name})
 	}
 	for _, name := range release.Get("spec.set").Keys() { // k3s
 		f := release.Get("spec.set").Key(name)
@@ -66,11 +62,14 @@ var (
 	// harmlessValue matches PATH=VALUE, for a chart's values and for the fields of a patch.
 	harmlessValue = lazyregexp.New(`^([^=]*\.)?(` + strings.Join(strings.Fields(`
 		images? imagePull\w+ replicas replicaCount autoscaling resources (update)?[sS]trategy podDisruptionBudget revisionHistoryLimit
-		nodeSelector tolerations affinity topologySpreadConstraints priorityClassName terminationGracePeriodSeconds lifecycle dnsPolicy
+		nodeSelector tolerations affinity topologySpreadConstraints priorityClassName terminationGracePeriodSeconds lifecycle dns\w+
 		\w*Probe \w*[sS]ecurityContext serviceAccount rbac\.(create|enabled) crds installCRDs admissionWebhooks persistence (pod|common)?[lL]abels
 		logs? logLevel accessLog metrics prometheus serviceMonitor tracing (full)?nameOverride cert(ificates)?Resolvers
 		(deployment|controller)\.kind hostNetwork nodePorts? loadBalancerIP externalTrafficPolicy ipFamil\w+
+		ingressRoute\.dashboard\.enabled isDefaultClass ingressClassResource\.default publishService
 		(metadata|containers|[sS]ervice|envoyService)\.name(space)?`), "|") + `)[.\[=]|^[^=]*type=(LoadBalancer|NodePort)$`)
+	// namedPort matches the start of a path whose next segment is a name that the user has chosen, and so says nothing.
+	namedPort       = lazyregexp.New(`^ports\.[^.=]+`)
 	annotationValue = lazyregexp.New(`(?i)^[^=]*?annotations\w*\.([^=]+)=(.*)`)
 	harmlessKind    = lazyregexp.New(`^(CustomResourceDefinition|Job|(Service|Pod)Monitor|PrometheusRule|ServiceAccount|` +
 		`(Cluster)?Role(Binding)?|PodDisruptionBudget|HorizontalPodAutoscaler|\w+WebhookConfiguration)$`)
@@ -81,7 +80,7 @@ func isHarmlessValue(line string) bool {
 		name := strings.ReplaceAll(match[1], `\`, "") // Helm needs the dots of a name escaped.
 		return !choosesNetwork(name, match[2]) && !mayRestrictClients(name, match[2])
 	}
-	return harmlessValue.MatchString(line)
+	return harmlessValue.MatchString(namedPort.ReplaceAllString(line, "ports"))
 }
 
 // patchMayRestrict takes a strategic merge patch or a JSON patch, either bare or beside its target.

@@ -123,6 +123,7 @@ func (r *run) findProductsInUse(products []Product) []*Conversion {
 		c.addChartObjects()
 		for _, values := range r.in.UnclaimedValues(p) {
 			c.RequireReview(values, UnclaimedValuesMessage, p.Name)
+			c.CloseAll(values, "these Helm values are not read, and may restrict the clients of %s", p.Name)
 		}
 		if c.productInUse() {
 			found = append(found, c)

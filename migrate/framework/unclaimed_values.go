@@ -4,8 +4,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-
-	"headgate/migrate/report"
 )
 
 // UnclaimedValuesMessage is the format of the finding about Helm values that resemble a product's. Its argument is the product's name.
@@ -45,18 +43,20 @@ func (in *Input) UnclaimedValues(p Product) (all []Field) {
 		if text, isText := values.value.(string); isText {
 			values.value = parseValues(text)
 		}
-		if (p.ResemblesValues(values.value) || c.limitsClientsUnderSimilarName(source.chart, values)) && !c.isClaimed(source, values) {
+		if (p.ResemblesValues(values.value) || c.limitsClientsUnderSimilarName(chartName(source.chart), values)) && !c.isClaimed(source, values) {
 			all = append(all, values)
 		}
 	}
 	return all
 }
 
-// Every chart with a Service may have source ranges, so they count only if the name of the chart ends like the product's.
+// Every chart with a Service may restrict it. That counts only if the name of the chart, or the key of a subchart, is like the product's.
 func (c *Conversion) limitsClientsUnderSimilarName(chart string, values Field) bool {
-	endsLikeProduct := func(name string) bool { return regexp.MustCompile(`\b` + name + `$`).MatchString(chartName(chart)) }
-	limitsClients := strings.Contains(report.CompactJSON(values.value), "loadBalancerSourceRanges")
-	return limitsClients && slices.ContainsFunc(c.product.Charts, endsLikeProduct)
+	limits := func(f Field) bool { return RestrictionsOf([]Field{f}).exist() }
+	limitsAs := func(name string) bool {
+		return limits(values.Key(name)) || regexp.MustCompile(`\b`+name+`$`).MatchString(chart) && limits(values)
+	}
+	return limits(values.Key(c.product.ValuesKeyByParentChart[chart])) || slices.ContainsFunc(c.product.Charts, limitsAs)
 }
 
 func (c *Conversion) isClaimed(source chartSource, values Field) bool {

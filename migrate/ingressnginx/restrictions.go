@@ -52,7 +52,7 @@ func (m *migration) restrictClients() (keepsPorts bool) {
 	obstacles := slices.Clone(m.input.unreadParts[m.controller.Key])
 	if isPrivate {
 		obstacles = append(obstacles, obstacle{subject: m.controller.String(), message: fmt.Sprintf(
-			"the class %q is reachable only inside the cluster or a tailnet, but headgate runs on the edge", m.controller.ingressClassFlag())})
+			"the class %q is reachable only inside the cluster or a tailnet, but headgate runs on the edge", m.className())})
 	}
 	if len(r.Networks) > 0 {
 		m.addFinding(Different, m.controller.String(), "its load balancer may be an internal one; if so, give headgate a private address too")
@@ -83,7 +83,8 @@ func (m *migration) restrictClients() (keepsPorts bool) {
 	} else if isConvertible {
 		m.setSourceRanges(ranges, policy)
 	}
-	return !isBlocked && !isConvertible || !m.reportPorts()
+	// The ports have a finding of their own, so that accepting one about HTTP does not publish them.
+	return len(obstacles)+len(ranges) == 0 || !m.reportPorts()
 }
 
 func (m *migration) overrides(key string) bool {

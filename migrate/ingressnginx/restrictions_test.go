@@ -106,6 +106,11 @@ func TestRestrictedPortsStayClosedUntilAccepted(t *testing.T) {
 		if hasPorts(result) == isRestricted || at >= 0 != isRestricted {
 			t.Fatalf("with %s, the findings are %v, and the configuration is:\n%s", service, result.Findings, result.Config)
 		}
+		for i, f := range result.Findings {
+			if isRestricted && i != at && f.Cause != "" && hasPorts(migrateRepository(t, site, f.Cause)) {
+				t.Errorf("with %s, accepting %q opens the ports", service, f.Message)
+			}
+		}
 		if isRestricted && !hasPorts(migrateRepository(t, site, result.Findings[at].Cause)) {
 			t.Errorf("with %s, --accept does not open the ports", service)
 		}

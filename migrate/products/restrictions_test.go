@@ -164,6 +164,7 @@ const ordinaryAnnotations = `metallb.io/allow-shared-ip: k, metallb.universe.tf/
   load-balancer.hetzner.cloud/disable-public-network: 'false', loxilb.io/mtls-frontend-mode: disabled, ` +
 	beta + "aws-load-balancer-backend-protocol: tcp, " + beta + "aws-load-balancer-ssl-cert: a, " + beta + "aws-load-balancer-type: nlb, " +
 	beta + "aws-load-balancer-scheme: internet-facing, " + beta + "do-loadbalancer-enable-proxy-protocol: 'true', " +
+	beta + "aws-load-balancer-alpn-policy: HTTP2Only, " + beta + "linode-loadbalancer-throttle: '4', " +
 	beta + "azure-load-balancer-health-probe-request-path: /healthz, " + beta + "oci-load-balancer-shape-flex-min: '10'"
 
 func TestEveryRestrictionWithEveryProduct(t *testing.T) {
@@ -191,6 +192,8 @@ func TestEveryRestrictionWithEveryProduct(t *testing.T) {
 		{"service.cilium.io/type: ClusterIP", "", reported},
 		{"kube-vip.io/serviceInterface: eth1", "", reported},
 		{"metallb.io/address-pool: internal", "", reported},
+		{"loadbalancer.openstack.org/class: internal", "", reported},
+		{"", "loadBalancerClass: example.test/internal-vip", reported},
 
 		{firewall, "", closed},
 		{firewall, office, closed},
@@ -202,6 +205,8 @@ func TestEveryRestrictionWithEveryProduct(t *testing.T) {
 		{"kubernetes.io/elb.acl-id: a", "", closed},
 		{"kubernetes.civo.com/firewall-id: a", "", closed},
 		{"loxilb.io/mtls-frontend-mode: required", "", closed},
+		{"ako.vmware.com/l4rule: a", "", closed},
+		{"cis.f5.com/policyName: a", "", closed},
 		{"example.test/denied-source-ranges: 10.0.0.0/8", "", closed},
 		{beta + "future-load-balancer-public: 'false'", "", closed},
 		{"service.cilium.io/src-ranges-policy: unknown", office, closed},
@@ -251,6 +256,9 @@ func TestSeveralOrIncompleteInstallationsOfEveryProduct(t *testing.T) {
 		expectOutcome(t, product, g.route+strings.NewReplacer("port: 80", "port: 5432", "443", "5433").Replace(restricted), open)
 		expectOutcome(t, product, g.route+restricted+workload("{image: grafana}"), open)
 		expectOutcome(t, product, g.route+restricted+release(g.chart, ""), open)
+		expectOutcome(t, product, g.route+balancer(product+"-internal", "", office)+release(g.chart, ""), closed)
+		expectOutcome(t, product, g.route+balancer("proxy", "", "loadBalancerClass: tailscale"), closed)
+		expectOutcome(t, product, g.route+release(g.chart, "values: {"+fmt.Sprintf(g.values, "annotations: '${LATER}'")+"}"), closed)
 		expectOutcome(t, product, g.route+strings.Replace(restricted, "app: proxy", "app: "+product, 1)+release(g.chart, ""), closed)
 	}
 }
@@ -268,6 +276,14 @@ func TestSingleValuesCloseTheRoutesUnlessHarmless(t *testing.T) {
   spec: {destination: {namespace: shop}, source: {chart: `+g.chart+`, helm: {parameters: [{name: '`+name+`', value: a}]}}}}`, want)
 		}
 	}
+}
+
+func TestValuesWhoseNamesMislead(t *testing.T) {
+	expectOutcome(t, "traefik", ingressRoute+release("./charts/edge", "values: {traefik: {service: {"+office+"}}}"), closed)
+	expectOutcome(t, "kong", kongIngress+release("ingress", "values: {gateway: {proxy: {"+office+"}}}"), closed)
+	expectOutcome(t, "traefik", ingressRoute+separator+`{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: main},
+  spec: {destination: {namespace: shop},
+    source: {chart: traefik, helm: {parameters: [{name: 'ports.metrics.middlewares[0]', value: a}]}}}}`, closed)
 }
 
 func TestAcceptingAnAnnotationKeepsTheSourceRanges(t *testing.T) {
@@ -288,4 +304,6 @@ func TestKongsAdminServiceSaysNothingAboutTheRoutes(t *testing.T) {
 	expectOutcome(t, "kong", installed+admin, open)
 	expectOutcome(t, "kong", installed+strings.Replace(admin, "8444", "8444, targetPort: 8443", 1), closed)
 	expectOutcome(t, "kong", kong.route+release("kong", "values: {admin: {annotations: {"+firewall+"}, "+office+"}}"), open)
+	onAdminPorts := strings.NewReplacer("port: 80", "port: 80, targetPort: 8001", "443", "443, targetPort: 8444")
+	expectOutcome(t, "kong", kong.route+workload(kong.container)+onAdminPorts.Replace(balancer("proxy", "", office)), listed)
 }
