@@ -68,13 +68,17 @@ function _M.new(deps)
         return failure.temporary and POSTPONED or ENDED
     end
 
-    local function refresh_and_share(conf, provider, r, session, result_key, associated_data)
-        -- If the request ends before there is a result, release the lock.
-        local run_cleanup_now = deps.defer(function()
+    --- When nginx discards a coroutine, closures lose the locals of its running functions. So this function must have returned.
+    local function lock_releaser(result_key)
+        return function()
             if dict:get(result_key) == IN_PROGRESS then
                 dict:delete(result_key)
             end
-        end)
+        end
+    end
+
+    local function refresh_and_share(conf, provider, r, session, result_key, associated_data)
+        local run_cleanup_now = deps.defer(lock_releaser(result_key)) -- for a request that ends before there is a result
         local result = refresh_at_provider(conf, provider, r, session)
         local is_session = type(result) == "table"
         local encrypted_session = is_session and seal.encrypt(conf.secret, associated_data, result)
