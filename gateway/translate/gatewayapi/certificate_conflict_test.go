@@ -10,6 +10,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+func brokenCertificate() *snapshot.Secret {
+	return &snapshot.Secret{Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": []byte("x"), "tls.key": []byte("y")}}
+}
+
 // putTLSIngress adds an Ingress that is younger than those before it. Its path is its name.
 func (s scene) putTLSIngress(key, host, secret string) {
 	s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
@@ -38,7 +42,7 @@ func TestAUsableCertificateBeatsAnOlderOneOfItsNamespace(t *testing.T) {
 	for reason, stale := range map[string]*snapshot.Secret{
 		"CertificateExpired":  certificateValidFor(-time.Minute, "x.example"),
 		"CertificateMismatch": certificateValidFor(time.Hour, "other.test"),
-		"InvalidCertificate":  {Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": []byte("x"), "tls.key": []byte("y")}},
+		"InvalidCertificate":  brokenCertificate(),
 		"SecretNotFound":      nil,
 	} {
 		t.Run(reason, func(t *testing.T) {
@@ -77,7 +81,7 @@ func TestALastGoodCertificateStaysUsable(t *testing.T) {
 	s.putTLSIngress("a/old", "x.example", "own")
 	s.putTLSIngress("a/young", "x.example", "cert")
 	s.expectIngressCertificate("a/own")
-	s.Put("Secret a/own", &snapshot.Secret{Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": []byte("x"), "tls.key": []byte("y")}})
+	s.Put("Secret a/own", brokenCertificate())
 	s.expectIngressCertificate("a/own", "InvalidCertificate")
 }
 
