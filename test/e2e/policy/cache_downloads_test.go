@@ -78,10 +78,10 @@ func (s *cacheSite) testFilesGoWithTheLastCache(t *testing.T) {
 			s.Remove(name)
 		}
 	}
-	for _, name := range []string{"first", "second"} { // The first change reloads nginx, but keeps what the old routes need.
-		s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(s.origin.address()), cacheIngress(name, "web", ""))
-		s.Settle(t)
-	}
+	// nginx.conf drops unused profiles only while a route has one, so this route needs a filter.
+	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(s.origin.address()),
+		cacheIngress("cors", "web", "", "enable-cors: 'true'"))
+	s.Settle(t)
 	s.Configure(cacheSettings + "\nclientBodyTimeout: 47s")
 	product.Must(t, s.Command("reload").Run())
 	product.Eventually(t, func() error {
