@@ -41,6 +41,10 @@ func (s draftSet) add(d *draft) {
 		s[d.id] = d
 		return
 	}
+	s.addRenamed(d)
+}
+
+func (s draftSet) addRenamed(d *draft) {
 	if roleOf(d.id.kind) != roleProtectsPaths {
 		return
 	}

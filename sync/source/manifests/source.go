@@ -379,14 +379,19 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 		next.Faults = emptied.appendFaults(next.Faults)
 	}
 	for _, emptied := range emptiedFiles {
-		for _, d := range emptied.drafts {
-			drafts.add(d)
-		}
 		for _, o := range emptied.objects {
 			if first := byKind[o.id.kind][o.id.key]; first != nil {
 				drafts.add(o.asDraftOf(first))
 			} else {
 				add(o)
+			}
+		}
+		for _, d := range emptied.drafts {
+			// Under its own name, the draft of a deleted object would pass for an invalid edit, and the builder would keep the last good version.
+			if isDeleted := byKind[d.id.kind][d.id.key] == nil; isDeleted && roleOf(d.id.kind) == roleProtectsPaths {
+				drafts.addRenamed(d)
+			} else {
+				drafts.add(d)
 			}
 		}
 	}

@@ -146,8 +146,7 @@ var fileStates = []fileState{
 func (f fileState) admits(g fileGuard) (member, stranger bool) {
 	switch {
 	case f.losesOther && f.other == "lax":
-		// The old definition is not served again, but the public rule gets its path only for the clients that it lists.
-		return g.isClientList && !g.isStream, false
+		return false, false // The old definition is not served again, but it still keeps the public rule from its path.
 	case f.losesOther:
 		return fileState{deleted: true}.admits(g)
 	case f.deleted && f.other != "":
@@ -300,4 +299,7 @@ func TestAMovedObjectIsServedFromItsNewFile(t *testing.T) {
 	s.Stop()
 	s.Start()
 	expectNewService("/restarted")
+
+	s.Remove("sites.yaml")
+	s.expectStatuses(t, map[string]int{"127.0.0.1 public.test/deleted": 404, "127.0.0.1 guarded.test/deleted": 503})
 }
