@@ -6,8 +6,9 @@ local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 
 local client_has_left = require("headgate.ffi.proxied_requests").client_has_left
+local layout = require "headgate.ffi.layout"
 local new_array = require "headgate.ffi.array"
-require "headgate.ffi.layout"
+local variable = require "headgate.ffi.variable"
 
 local C = ffi.C
 
@@ -44,9 +45,8 @@ end
 --- The result must be dropped when the request ends.
 function _M.of(request)
     -- `peer` is nginx's state of the backend connection. The connection may be reused, so remember its byte count so far.
-    request = ffi.cast(REQUEST, request)
-    local peer = request.upstream.peer
-    return setmetatable({ peer = peer, client = request.connection, initial_bytes = received_bytes(peer) or 0 }, mt)
+    local peer = ffi.cast(REQUEST, request).upstream.peer
+    return setmetatable({ peer = peer, request = request, initial_bytes = received_bytes(peer) or 0 }, mt)
 end
 
 --- Call this in the header filter.
@@ -62,8 +62,15 @@ end
 
 --- @treturn number|nil the bytes that nginx has written to the client's connection or stream; nil once the client has left
 function _M:sent_to_client()
-    local bytes = not client_has_left(self.client) and tonumber(self.client.sent) or nil
+    local client = ffi.cast(REQUEST, self.request).connection
+    local bytes = not client_has_left(client) and tonumber(client.sent) or nil
     return bytes
+end
+
+--- Return the size of a download that has ended. The variable has one number for each try.
+function _M:final_bytes()
+    local sizes = layout.fits.variable and variable.get_from_request(self.request, "upstream_bytes_received") or ""
+    return tonumber(sizes:match("%d+$")) or 0
 end
 
 --- Reset a connection, which must still be open. On Linux, connect() with an all-zero address resets a TCP socket.

@@ -40,10 +40,12 @@ describe("downloads", function()
             local source = { size = 0, sent = 0 }
             function source.bytes() return not source.ended and source.size or nil end
             function source.sent_to_client() return source.sent end
+            function source.final_bytes() return source.size end
             function source.abort() source.aborted = true end
+            function source.end_request() watcher.forget(source) end
             current = source
             sources[#sources + 1] = source
-            watcher.watch(source, has_client, function(_, reason) source.outgrown, source.reason = true, reason end)
+            source.is_stored = watcher.watch(source, has_client, function(_, reason) source.outgrown, source.reason = true, reason end)
             return source
         end
 
@@ -61,7 +63,8 @@ describe("downloads", function()
     end
 
     before_each(function()
-        now, disk_bytes, sources, parts = 0, 1000 * MIB, {}, { ["downloads/KiB"] = {}, ["downloads/count"] = {} }
+        now, disk_bytes, sources = 0, 1000 * MIB, {}
+        parts = { ["downloads/held KiB"] = {}, ["downloads/running KiB"] = {}, ["downloads/running"] = {} }
     end)
 
     it("lets a large download go on only for a client that reads it", function()
@@ -103,9 +106,22 @@ describe("downloads", function()
         assert.matches("half of the free disk", endless.reason)
         assert.is_nil(export.aborted)
 
-        export.ended = true
+        export.end_request()
         assert.is_false(second.poll())
-        assert.same({ [first] = 0, [second] = 0 }, parts["downloads/KiB"])
+        assert.same({ [first] = 0, [second] = 0 }, parts["downloads/held KiB"])
+    end)
+
+    it("counts a complete download until its client has read it, and then stores no further one", function()
+        local first, second = new_worker(), new_worker()
+        local complete = first.start(true)
+        complete.size, complete.ended = 300 * MIB, true
+        first.poll()
+        assert.same({ true }, { complete.outgrown, complete.aborted })
+        assert.is_false(second.start(true).is_stored)
+
+        complete.end_request()
+        first.poll()
+        assert.is_true(second.start(true).is_stored)
     end)
 
     it("keeps all but small downloads out of the reserve", function()

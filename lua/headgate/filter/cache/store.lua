@@ -199,7 +199,7 @@ function _M.new(deps)
             local has_client = not is_background_update and not response.is_head_request and ngx.status ~= NOT_MODIFIED
             local is_watched = cache.watch(lookup, has_client, ban_download)
             if not is_watched then
-                return -- nothing would stop this response from filling the disk
+                return -- this response could fill the disk
             end
         end
         cache.keep(fresh_until, stale_while_revalidate, stale_if_error, response.vary)
