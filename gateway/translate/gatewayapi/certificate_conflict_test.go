@@ -75,6 +75,14 @@ func TestAUsableCertificateBeatsAnOlderOneOfItsNamespace(t *testing.T) {
 	}
 }
 
+func TestAUsableCertificateBeatsEarlierEntriesOfItsIngress(t *testing.T) {
+	s := newScene(t)
+	s.Put("Secret a/stale", certificateValidFor(-time.Minute, "x.example"))
+	s.putIngress("/", "tls: [{hosts: [x.example], secretName: stale}, {hosts: [x.example], secretName: none}, "+
+		"{hosts: [x.example], secretName: cert}]")
+	s.expectIngressCertificate("a/cert", "CertificateExpired", "SecretNotFound")
+}
+
 func TestALastGoodCertificateStaysUsable(t *testing.T) {
 	s := newScene(t)
 	s.Put("Secret a/own", certificateValidFor(time.Hour, "x.example"))

@@ -19,10 +19,11 @@ func (ib *ingressBuild) findTLSCandidates() []tlsCandidate {
 		}
 		ib.ingressesWithTLS.add(e)
 		candidates = append(candidates, first)
+		secrets := []string{"", first.section.Secret}
 		for section := range e.Served.IngressTLS.AllTLSForHost(ib.Name) {
-			if section.Secret != "" && section.Secret != first.section.Secret {
+			if len(secrets) < maxSectionsTried && !slices.Contains(secrets, section.Secret) {
+				secrets = append(secrets, section.Secret)
 				candidates = append(candidates, tlsCandidate{ingress: e.Served, section: section, appliesExplicitly: true})
-				break // One more is enough to replace a broken Secret, or to warn of a needless one.
 			}
 		}
 	}
