@@ -288,6 +288,11 @@ local function add_response_methods(request, deps)
         return self.phase.lack_backend(self, reason, retry_after)
     end
 
+    -- Wait in the queue of self.awaited_upstream, which the router leaves to the cache. A refusal has the effect of lack_backend().
+    function request:await_admission()
+        return self.phase.await_admission(self)
+    end
+
     -- Reject the request for failed authentication, with a WWW-Authenticate header for each challenge.
     function request:challenge(status, challenges)
         for _, challenge in ipairs(challenges or {}) do

@@ -172,7 +172,7 @@ function _M.new(pdk)
             return zone, key
         end
         local end_refresh = state and begin_refresh(key)
-        r.phase.await_admission(r)
+        r:await_admission()
         if end_refresh then
             end_refresh()
         end

@@ -14,7 +14,7 @@
 --   group          true if all gateway hosts enforce the limit together
 --   counters       an ID that is unique to this limit, and keeps its counts apart from those of other limits
 local claims = require "headgate.pdk.claims"
-local client_network = require "headgate.http.client_network"
+local client_network = require("headgate.pdk.text").client_network
 local concurrency = require "headgate.filter.limits.concurrency"
 local quota = require "headgate.filter.limits.quota"
 local rate = require "headgate.filter.limits.rate"
