@@ -25,7 +25,7 @@ local MIN_RETRY_AFTER_SECONDS, MAX_RETRY_AFTER_SECONDS = 1, 60
 function _M.new(runtime, deps)
     return setmetatable({
         runtime = runtime, counters = deps.counters, now = deps.now, client_closed = deps.client_closed,
-        defer = deps.defer, refresh = deps.refresh, turns = deps.turns,
+        defer = deps.defer, refresh = deps.refresh, turns = deps.turns, runtimes = deps.runtimes, queued_uploads = deps.queued_uploads,
         queue = queue.new(runtime and runtime.id or "", deps),
         running = 0, -- how many admitted requests of this worker have not ended yet
         bounded = false, queue_size = 0,
@@ -157,8 +157,29 @@ local function defer_removal(self, waiter)
         if waiter.client then -- A push may have changed the kind of queue since the request joined it.
             self.turns.leave(self.queue, waiter)
         end
+        self.queued_uploads[waiter] = nil
         self.queue:remove(waiter)
     end)
+end
+
+--- Read the body while the request has its place, which release_slow_uploads() may take away meanwhile.
+-- @treturn boolean whether the request still has its place
+local function upload_in_queue(self, waiter, leave_queue, read_body)
+    self.queued_uploads[waiter] = leave_queue
+    local has_place = self.queue:set_aside(waiter, read_body)
+    self.queued_uploads[waiter] = nil
+    return has_place
+end
+
+--- No request holds a place for longer than the queue timeout without being ready for a peer. Otherwise a few uploads that trickle would
+-- keep the queue full. Such an upload goes on, and arrives like a new request once it is complete.
+-- @tparam table queued_uploads for each waiter of this worker that is reading its body, the function that takes it out of its queue
+function _M.release_slow_uploads(queued_uploads, now)
+    for waiter, leave_queue in pairs(queued_uploads) do
+        if now >= waiter.deadline then
+            leave_queue()
+        end
+    end
 end
 
 local function wait_in_queue(self, r, read_body)
@@ -167,7 +188,9 @@ local function wait_in_queue(self, r, read_body)
     if waiter then
         local leave_queue = defer_removal(self, waiter)
         if read_body then
-            self.queue:set_aside(waiter, read_body)
+            if not upload_in_queue(self, waiter, leave_queue, read_body) then
+                return self.runtimes[self.runtime.id] == self.runtime and "lost its place" or "gone"
+            end
             waiter.deadline = deadline_of(self, r) -- The time of the upload is not spent waiting for a peer.
         end
         outcome = wait_for_turn(self, waiter)
@@ -215,6 +238,10 @@ function _M:enter(r, read_body)
         return true
     elseif outcome == "gone" then
         return false, MIN_RETRY_AFTER_SECONDS, "no-endpoints"
+    elseif outcome == "lost its place" then
+        local admitted, retry_after, reason = self:enter(r)
+        self.runtime:update_log_phase_needs() -- A push may have removed the limits during the upload.
+        return admitted, retry_after, reason
     end
     return false, min(MAX_RETRY_AFTER_SECONDS, max(MIN_RETRY_AFTER_SECONDS, ceil(self.queue_timeout)))
 end

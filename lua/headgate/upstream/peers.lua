@@ -6,6 +6,7 @@
 -- The worker that creates a budget publishes an event with this name in place of the peer's address, as in "shop/web/80|retries".
 local RETRY_BUDGET_EVENT = require("headgate.upstream.budget").NAME
 local TICKET_PREFIX = require("headgate.upstream.queue").TICKET_PREFIX
+local admission = require "headgate.upstream.admission"
 local ejections = require "headgate.upstream.ejections"
 local runtime_module = require "headgate.upstream.runtime"
 require "headgate.upstream.runtime.describe" -- adds the method describe() to all runtimes
@@ -73,6 +74,7 @@ function _M.new(deps)
         semaphore = deps.semaphore, is_body_unsent = deps.is_body_unsent, on_cut_upload = deps.on_cut_upload,
         backlog = deps.backlog, turns = deps.turns,
         runtimes = {}, -- by upstream ID
+        queued_uploads = {}, -- see release_slow_uploads() in admission.lua
         busy_deleted = {}, -- for each deleted upstream whose runtime still has requests, the function `exists` of sweep()
         any_counted = false, -- tells the router that some upstream counts its requests in flight; set by runtime/members.lua
         renewed_at = deps.now(), -- when sweep() last renewed the shared counters
@@ -265,6 +267,7 @@ function _M:sweep(exists, yield)
         self:apply_events()
     end
     local now = self.now()
+    admission.release_slow_uploads(self.queued_uploads, now)
     local is_renewal_due = now - self.renewed_at >= RENEW_SECONDS
     -- forget_deleted and renew yield, so requests may add runtimes while they run. They must therefore iterate over a copy of the IDs.
     local ids

@@ -137,15 +137,21 @@ function _M:skip_to(ticket)
 end
 
 --- Let all other requests pass while upload() runs. The waiter keeps its place and its ticket.
+-- @treturn boolean false if the waiter was removed meanwhile
 function _M:set_aside(waiter, upload)
     step_out(self, waiter)
     self:add("uploading", 1)
     upload() -- If the request ends in here, only remove() follows.
+    if waiter.is_removed then
+        return false
+    end
     self:add("uploading", -1)
     line_up(self, waiter)
+    return true
 end
 
 function _M:remove(waiter)
+    waiter.is_removed = true
     if waiter.position then
         step_out(self, waiter)
     else

@@ -255,6 +255,31 @@ describe("peers", function()
             assert.same({ 0, 0 }, { runtime.admission:waiting(), runtime.admission.queue:count("uploading") })
         end)
 
+        it("take the place from an upload that outlasts the timeout, and serve it when it is complete", function()
+            local worker = new_worker()
+            local runtime = worker:runtime("u", { peers = { "a:1" }, limits = { peer = 1, queue = 1, queueMs = 200 } })
+            local admission = runtime.admission
+            admit(runtime)
+            assert.is_true((admission:enter(nil, function()
+                worker:sweep(nil, function() end)
+                assert.equal(1, admission:waiting())
+                clock.at = clock.at + 0.2
+                worker:sweep(nil, function() end)
+                assert.same({ 0, 0 }, { admission:waiting(), admission.queue:count("uploading") })
+                admission:leave()
+            end)))
+            assert.same({ 1, 0, 0, {} }, { admission.running, admission:waiting(), admission.queue:count("uploading"), worker.queued_uploads })
+        end)
+
+        it("reject such an upload if its upstream was deleted meanwhile", function()
+            local worker, runtime = busy_runtime()
+            assert.same({ false, 1, "no-endpoints" }, { runtime.admission:enter(nil, function()
+                worker:finished("u", 200, reader({ headgate_peer = COUNTED_FOR_UPSTREAM .. "a:1" }))
+                clock.at = clock.at + 3600
+                worker:sweep(function() return false end, function() end)
+            end) })
+        end)
+
         it("release a request that was waiting when the limits were removed", function()
             local _, busy = busy_runtime()
             local worker
