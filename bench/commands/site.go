@@ -48,8 +48,8 @@ func siteRequests() []admin.Request {
 		{Method: http.MethodPut, Path: "/manifests/other?dryRun=true", Body: api.YAML(service("name: other"))},
 	}
 	for path := range strings.FieldsSeq(`
-		/status /overview /problems /routes /routes?q=app1 /route?host=extra.test&path=/ /routes?troubled=true&sort=errors /gateways
-		/upstreams /peers /peers/team0/app0 /pods?upstream=team0/app0 /certificates /services /reach /changes /changes/1 /audit
+		/status /overview /clients /problems /routes /routes?q=app1 /route?host=extra.test&path=/ /routes?troubled=true&sort=errors
+		/gateways /upstreams /peers /peers/team0/app0 /pods?upstream=team0/app0 /certificates /services /reach /changes /changes/1 /audit
 		/manifests /manifests/extra /manifests/extra/versions /reload /tokens /log-level /openapi.json`) {
 		requests = append(requests, admin.Request{Method: http.MethodGet, Path: path})
 	}

@@ -253,8 +253,7 @@ func TestScrapesAreComparedBySeries(t *testing.T) {
 	for text, same := range map[string]bool{
 		`sent{ingress="b",host="a"} 1000000`:                                                                true,
 		`sent{host="a",ingress="b",namespace="c"} 1e+06`:                                                    false,
-		"sent{host=\"a\",ingress=\"b\"} 1e+06\n" + `headgate_proxy_x_seconds_bucket{ingress="b",le="30"} 1`: true,
-		"sent{host=\"a\",ingress=\"b\"} 1e+06\n" + `nginx_ingress_x_seconds_bucket{ingress="b",le="30"} 1`:  false,
+		"sent{host=\"a\",ingress=\"b\"} 1e+06\n" + `headgate_proxy_x_seconds_bucket{ingress="b",le="30"} 1`: false,
 		`sent{host="a",ingress="b"} 7`:                                                                      false,
 		`sent{host="c",ingress="b"} 1e+06`:                                                                  false,
 	} {
