@@ -62,6 +62,8 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	}
 	if err == nil {
 		m.ca.account = account
+		// A CAA record's accounturi and a request for higher rate limits need the URL. It is no secret.
+		m.cfg.Log.Info("the ACME account was found or created", "url", account.Location)
 	}
 	return account, err
 }

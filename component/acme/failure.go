@@ -63,11 +63,17 @@ func (f failure) isAccountFailure() bool {
 	return errors.Is(f.err, errAccountClosed) || errors.Is(f.err, errRegistration)
 }
 
+// failuresInAWeek is how often a name fails in its first week: five times until the delay has reached six hours, and then four times a day.
+const failuresInAWeek = 5 + 7*4
+
 // The default delays are 1, 4, 16 and 64 minutes, and so on. A name thus gets four attempts in the first hour. Let's Encrypt allows five
-// failed validations per hour.
+// failed validations per hour, and pauses a name that keeps failing more than once a day.
 func (f failure) retryDelay(failureCount int, leaf *x509.Certificate, now time.Time) time.Duration {
 	initialDelay := time.Minute
 	maxDelay := 6 * time.Hour
+	if failureCount > failuresInAWeek {
+		maxDelay = 24 * time.Hour
+	}
 	switch f.kind() {
 	case kindUnavailable, acme.ProblemTypeBadNonce, acme.ProblemTypeAccountDoesNotExist: // these usually pass quickly
 		initialDelay = 2 * time.Second
@@ -176,6 +182,11 @@ func (f failure) suggestedFix() string {
 	case acme.ProblemTypeDNS, acme.ProblemTypeConnection, acme.ProblemTypeUnauthorized, acme.ProblemTypeIncorrectResponse, acme.ProblemTypeTLS:
 		if !f.isValidationFailure() {
 			return ""
+		}
+		// Let's Encrypt uses these words only after the check from its own data center has succeeded.
+		if strings.Contains(f.err.Error(), "During secondary validation") {
+			return "the CA validates from several countries, and only some of them got through; " +
+				"make sure that no firewall, CDN or DNS server filters by country or address"
 		}
 		fixByChallenge := map[config.Challenge]string{
 			config.HTTP01: "make sure that port 80 on every public DNS address of the name leads to this gateway",

@@ -57,6 +57,7 @@ type testEnv struct {
 	refusal             *acme.Problem
 	retryAfter          string                 // the Retry-After header of that response, and of authorizations
 	orders              map[string][]time.Time // when each name was ordered
+	namedReplaced       []bool                 // for each order, whether it had the field "replaces"
 	validationRequested map[string]bool        // by name
 	chains              map[string][]byte      // the issued certificates in PEM, by name
 	revokedBy           []string               // which key signed each revocation: "account" or "certificate"
@@ -185,6 +186,7 @@ type signedRequest struct {
 	OnlyReturnExisting bool
 	Identifiers        []acme.Identifier
 	CSR, Status        string
+	Replaces           string
 }
 
 func readSigned(r *http.Request) (s signedRequest) {
@@ -259,6 +261,7 @@ func (e *testEnv) respond(header http.Header, r *http.Request) any {
 	case "order":
 		name = request.Identifiers[0].Value
 		e.orders[name] = append(e.orders[name], time.Now())
+		e.namedReplaced = append(e.namedReplaced, request.Replaces != "")
 		if e.refusal != nil {
 			header.Set("Retry-After", e.retryAfter)
 			return *e.refusal

@@ -225,6 +225,12 @@ func isOutOfTime(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || (err != nil && strings.Contains(err.Error(), "took too long"))
 }
 
+// The field Replaces exempts an order from Let's Encrypt's rate limits, but it may also be what has made the previous order fail. So it
+// stays only if the CA was busy. Every fourth such attempt goes without it, for a CA that answers the field with a server error.
+func mayNameReplaced(state replica.State) bool {
+	return state.Failure == "" || (state.FailedWith.CABusy && state.Failures%4 != 3)
+}
+
 func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, r *replica.Record) (replica.Issued, error) {
 	account, err := m.account(ctx)
 	if err != nil {
@@ -236,8 +242,7 @@ func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, 
 	directory, _ := client.GetDirectory(ctx)
 	supportsARI := directory.RenewalInfo != ""
 	issuedBySameCA := r.Issued.CA == m.cfg.Directory()
-	// Replaces may have caused the previous order to fail, so leave it out after a failure.
-	if supportsARI && issuedBySameCA && r.State.Failure == "" {
+	if supportsARI && issuedBySameCA && mayNameReplaced(r.State) {
 		order.Replaces = r.Leaf()
 	}
 	chains, err := client.ObtainCertificate(ctx, order)

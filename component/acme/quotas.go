@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/net/publicsuffix"
 
+	"headgate/api/admin"
 	"headgate/component/acme/replica"
 	"headgate/config"
 )
@@ -149,12 +150,16 @@ func registeredDomain(name string) string {
 	return cmp.Or(domain, name)
 }
 
-// Only a first certificate, or the replacement of a staging certificate, counts against the domain's quota. A quota must never make a
-// trusted certificate expire.
+// For the CA, an order is a renewal only if it has issued a certificate for exactly the same names. headgate orders one name at a time, so
+// each name of an imported certificate with several names is new.
 func (m *Manager) isNewToCA(r *replica.Record) bool {
 	staging := config.ACME{CA: "staging"}.Directory()
 	leavesStaging := r.Issued.CA == staging && m.cfg.Directory() != staging
-	return r.Leaf() == nil || leavesStaging
+	return r.Leaf() == nil || leavesStaging || sharesImportedCertificate(r)
+}
+
+func sharesImportedCertificate(r *replica.Record) bool {
+	return r.Issued.CA == replica.Imported && r.Leaf() != nil && len(r.Leaf().DNSNames) > 1
 }
 
 func (s *scheduler) newDomainQuota(now time.Time) domainQuota {
@@ -196,6 +201,12 @@ func (q domainQuota) appliesTo(c candidate) bool { return q.bucket.capacity > 0 
 func (q domainQuota) denyReason(c candidate) string {
 	if !q.appliesTo(c) || strings.HasPrefix(c.Name, "*.") {
 		return ""
+	}
+	// A quota must never make a trusted certificate expire.
+	if sharesImportedCertificate(c.Record) {
+		if served := (admin.Certificate{NotBefore: c.Leaf().NotBefore, NotAfter: c.Leaf().NotAfter}); served.ExpiresSoon(q.now) {
+			return ""
+		}
 	}
 	domain := registeredDomain(c.Name)
 	key := domainAndNamespace{domain, c.namespace}

@@ -85,3 +85,38 @@ func TestFailedNamesDoNotUseUpTheShareOfTheirNamespace(t *testing.T) {
 		}
 	}
 }
+
+// The CA allows five new certificates a week, and has never issued one for any single name of the imported certificate.
+func TestTheNamesOfAnImportedCertificateShareTheLimitOfTheirDomain(t *testing.T) {
+	simulate(t, func(t *testing.T, env *testEnv) {
+		const lifetime, untilLastSixth = 90 * day, time.Hour
+		env.settings.CertificatesPerDomain = 5
+		env.start()
+		names, alone := numberedNames("n%d.example.com", 8), "alone.example.com"
+		issued := time.Now().Add(untilLastSixth - lifetime*5/6)
+		for _, names := range [][]string{names, {alone}} {
+			if _, err := env.Import(t.Context(), newSigner("old").issue(issued, lifetime, names...)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		countOrdered := func() (count int) {
+			for _, name := range names {
+				count += len(env.ordersOf(name))
+			}
+			return count
+		}
+		env.requestNames("old", append(names, alone)...)
+		env.advance(minRenewalAge + time.Minute)
+		if got := countOrdered(); got != 4 || len(env.ordersOf(alone)) != 1 {
+			t.Errorf("%d orders, want the namespace's share of 4; %d for the certificate with one name", got, len(env.ordersOf(alone)))
+		}
+		env.requestNames("shop", shop)
+		env.advance(time.Minute)
+		env.wantState(shop, Valid)
+
+		env.advance(untilLastSixth)
+		if got := countOrdered(); got != len(names) {
+			t.Errorf("%d orders in the last sixth of the lifetime, want all %d", got, len(names))
+		}
+	})
+}

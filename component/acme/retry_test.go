@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -174,4 +175,33 @@ func TestRenewAll(t *testing.T) {
 			t.Errorf("with --force: %+v; the valid name was ordered %d times", counts, len(env.ordersOf(good)))
 		}
 	})
+}
+
+// The field "replaces" exempts a renewal from the CA's rate limits.
+func TestARetryNamesTheReplacedCertificateIfTheCAWasOnlyBusy(t *testing.T) {
+	for name, c := range map[string]struct {
+		refusal acme.Problem
+		want    []bool
+	}{
+		"busy":    {acme.Problem{Type: acme.ProblemTypeRateLimited, Status: http.StatusTooManyRequests}, []bool{true, true, true, false, true}},
+		"refused": {acme.Problem{Type: acme.ProblemTypeMalformed, Status: http.StatusBadRequest}, []bool{true, false}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, env *testEnv) {
+				env.settings.CA = directoryWithARI
+				env.suggestedRenewal = time.Now().Add(60 * day)
+				env.start()
+				env.requestNames("a", shop)
+				env.advance(10 * time.Second)
+				env.withLock(func() { env.refusal, env.retryAfter, env.namedReplaced = &c.refusal, "20", nil })
+				env.renewAll(everyName)
+				env.advance(3 * time.Minute)
+				env.withLock(func() {
+					if got := env.namedReplaced; len(got) < len(c.want) || !slices.Equal(got[:len(c.want)], c.want) {
+						t.Errorf("the orders named the replaced certificate: %v, want %v at first", got, c.want)
+					}
+				})
+			})
+		})
+	}
 }

@@ -3,6 +3,7 @@ package acme
 import (
 	"cmp"
 	"crypto/x509"
+	"strings"
 	"testing"
 	"time"
 
@@ -113,8 +114,11 @@ func TestRetryDelayAfterFailures(t *testing.T) {
 		want        time.Duration
 	}{
 		{caError(acme.ProblemTypeConnection, 400), 1, 30 * day, time.Minute},
-		{caError(acme.ProblemTypeDNS, 400), 4, 30 * day, 64 * time.Minute},  // 1, 4, 16 and then 64 minutes
-		{caError(acme.ProblemTypeDNS, 400), 1000, 30 * day, 6 * time.Hour},  // the limit
+		{caError(acme.ProblemTypeDNS, 400), 4, 30 * day, 64 * time.Minute}, // 1, 4, 16 and then 64 minutes
+		{caError(acme.ProblemTypeDNS, 400), 33, 30 * day, 6 * time.Hour},   // the limit in the first week
+		{caError(acme.ProblemTypeDNS, 400), 34, 30 * day, day},             // from then on
+		{caError(acme.ProblemTypeDNS, 400), 1000, 0, day},                  // also without a valid certificate
+		{caError(acme.ProblemTypeServerInternal, 500), 1000, 30 * day, 15 * time.Minute},
 		{caError(acme.ProblemTypeDNS, 400), 1000, 4 * time.Hour, time.Hour}, // a quarter of the remaining time
 		{caError(acme.ProblemTypeCAA, 403), 3, 30 * day, 16 * time.Hour},    // 1, 4 and then 16 hours
 		{caError(acme.ProblemTypeServerInternal, 500), 1, 30 * day, 2 * time.Second},
@@ -125,5 +129,13 @@ func TestRetryDelayAfterFailures(t *testing.T) {
 		if got := c.failure.retryDelay(c.failures, leaf, leaf.NotAfter.Add(-c.untilExpiry)); got != c.want {
 			t.Errorf("%v, %d times, with %s left: %s, want %s", c.failure.err, c.failures, c.untilExpiry, got, c.want)
 		}
+	}
+}
+
+func TestAFailedSecondaryValidationIsNotBlamedOnThePort(t *testing.T) {
+	const detail = "During secondary validation: 192.0.2.1: Timeout during connect (likely firewall problem)"
+	err := acme.Problem{Type: acme.ProblemTypeConnection, Detail: detail, Resource: acme.Authorization{}}
+	if got := (failure{err: err, challenge: config.HTTP01}).suggestedFix(); !strings.Contains(got, "filters by country") {
+		t.Errorf("the advice is %q", got)
 	}
 }
