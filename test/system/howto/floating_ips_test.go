@@ -38,10 +38,15 @@ func (h *host) startHetznerMock() {
 	h.env = append(h.env, "HCLOUD_TOKEN="+hetznerToken)
 }
 
-func (m *hetznerMock) list(w http.ResponseWriter, _ *http.Request) {
-	fmt.Fprintf(w, `{"floating_ips": [
-		{"id": 5, "type": "ipv4", "ip": "203.0.113.1", "server": null},
-		{"id": 6, "type": "ipv6", "ip": "2001:db8:1:2::/64", "server": null},
+// The guide's address is on the second page.
+func (m *hetznerMock) list(w http.ResponseWriter, r *http.Request) {
+	if r.FormValue("page") != "2" {
+		fmt.Fprint(w, `{"meta": {"pagination": {"next_page": 2}}, "floating_ips": [
+			{"id": 5, "type": "ipv4", "ip": "203.0.113.1", "server": null},
+			{"id": 6, "type": "ipv6", "ip": "2001:db8:1:2::/64", "server": null}]}`)
+		return
+	}
+	fmt.Fprintf(w, `{"meta": {"pagination": {"next_page": null}}, "floating_ips": [
 		{"id": 7, "type": "ipv4", "ip": "203.0.113.10", "server": %d}]}`, m.currentServer)
 }
 
