@@ -86,8 +86,8 @@ type TLS struct {
 	// Ciphers up to TLS 1.2, for hosts without the annotation ssl-ciphers.
 	Ciphers string `mapstructure:"ciphers" values:"OpenSSL cipher list" show:"plain"`
 
-	// Curves for the key exchange.
-	Curves string `mapstructure:"curves" values:"auto, or names with \":\" between them" example:"X25519:prime256v1" show:"plain"`
+	// Groups for the key exchange. With OpenSSL 3.5, auto includes the post-quantum X25519MLKEM768, and a list without it turns that off.
+	Curves string `mapstructure:"curves" values:"auto, or names with \":\" between them" example:"X25519MLKEM768:X25519" show:"plain"`
 
 	// Let clients resume sessions from a cache that the workers share.
 	SessionCache bool `mapstructure:"sessionCache" default:"true"`

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	"headgate/api"
 	"headgate/gateway/model"
@@ -128,7 +129,7 @@ func (srv *apiServer) listCertificates(_ context.Context, in api.Paging) (api.Pa
 	served := certificates.List(srv.reporter.withKeptCertificates(result).Model, srv.env.machine.Certificate.NotAfter)
 	all := certificates.WithACMEState(served, srv.components.managedCertificates())
 	page := api.Paginate(in, all, certificates.Use.Text)
-	return api.MapPage(page, func(u certificates.Use) certificates.Certificate { return u.Describe(result.Problems) }), nil
+	return api.MapPage(page, func(u certificates.Use) certificates.Certificate { return u.Describe(result.Problems, time.Now()) }), nil
 }
 
 type changesQuery struct {

@@ -90,7 +90,8 @@ const maxMediaTypeBytes = 46
 
 var (
 	mediaType = lazyregexp.New(`^(\*|[\w.+-]+/[\w.+*-]+)$`)
-	curveList = lazyregexp.New(`^[\w-]{1,40}(:[\w-]{1,40}){0,20}$`)
+	// From OpenSSL 3.3 on, a "?" makes a name optional.
+	curveList = lazyregexp.New(`^\??[\w-]{1,40}(:\??[\w-]{1,40}){0,20}$`)
 )
 
 // CheckMediaType validates an entry of Compression.Types.
@@ -104,7 +105,7 @@ func CheckMediaType(text string) error {
 // CheckCurves validates the syntax of TLSSettings.Curves. It cannot tell whether nginx's OpenSSL knows the names.
 func CheckCurves(text string) error {
 	if !curveList.MatchString(text) {
-		return errors.New("not a list of curves; write auto, or names with \":\" between them, such as X25519:prime256v1")
+		return errors.New("not a list of curves; write auto, or names with \":\" between them, such as X25519MLKEM768:X25519 for OpenSSL 3.5")
 	}
 	return nil
 }

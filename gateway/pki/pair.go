@@ -11,6 +11,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"headgate/internal/textfile"
@@ -206,4 +207,15 @@ func checkKeyMatchesLeaf(chain []*x509.Certificate, key crypto.Signer, labels La
 		}
 	}
 	return fmt.Errorf("%s does not belong to the certificate in %s; write the key that the certificate was made for", labels.Key, labels.Chain)
+}
+
+// ClientUsageWarning says why a server would refuse the leaf as a client certificate, or returns "". A certificate without extended key
+// usages is good for all of them.
+func (p Pair) ClientUsageWarning() string {
+	usages := p.Leaf.ExtKeyUsage
+	if len(usages) == 0 || slices.Contains(usages, x509.ExtKeyUsageClientAuth) {
+		return ""
+	}
+	return "its certificate lacks the extended key usage clientAuth, so a backend that verifies clients refuses it; " +
+		"get one from a private CA, because public CAs no longer issue that usage"
 }

@@ -28,7 +28,9 @@ type Certificate struct {
 	ID string `json:"id"`
 	// NotAfter is omitted if no certificate is served: the Secret has never been valid, or ACME has not issued one yet.
 	NotAfter time.Time `json:"notAfter,omitzero"`
-	Issuer   string    `json:"issuer,omitempty"`
+	// ExpiresSoon is true in the last sixth of the lifetime, and at most 30 days ahead, like the alert HeadgateCertificateExpiresSoon.
+	ExpiresSoon bool   `json:"expiresSoon,omitempty"`
+	Issuer      string `json:"issuer,omitempty"`
 	// Names lists the first 20 DNS names in the certificate, and Hosts the first 20 hosts that use it. The counts are the totals.
 	Names     []string         `json:"names,omitempty"`
 	NameCount int              `json:"nameCount"`
@@ -154,12 +156,13 @@ func (u Use) leaf() *x509.Certificate {
 	return leaf
 }
 
-func (u Use) Describe(problems []problem.Problem) Certificate {
+func (u Use) Describe(problems []problem.Problem, now time.Time) Certificate {
 	c := Certificate{
 		ID: string(u.certificate.ID), NotAfter: u.certificate.NotAfter, Default: u.isDefault, ACME: u.managed,
 		Hosts: u.hosts[:min(len(u.hosts), maxNames)], HostCount: len(u.hosts),
 		Listeners: u.listeners[:min(len(u.listeners), maxNames)], ListenerCount: len(u.listeners),
 	}
+	c.ExpiresSoon = !c.NotAfter.IsZero() && admin.Certificate{NotBefore: u.certificate.NotBefore, NotAfter: c.NotAfter}.ExpiresSoon(now)
 	namespace, name, _ := strings.Cut(c.ID, "/")
 	c.Problems = assemble.ProblemsOf(problems, "Secret", namespace, name)
 	if leaf := u.leaf(); leaf != nil {

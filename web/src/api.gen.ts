@@ -992,6 +992,7 @@ export interface AuditEntryPage {
 export interface CertificatesCertificate {
   id: string;
   notAfter?: string;
+  expiresSoon?: boolean;
   issuer?: string;
   names?: string[];
   nameCount: number;

@@ -25,6 +25,8 @@ type CertificateSpec struct {
 	// NotBefore and NotAfter are RFC 3339 times. By default, the certificate is valid at Now(), the fixed time of the tests.
 	NotBefore string `json:"notBefore"`
 	NotAfter  string `json:"notAfter"`
+	// ServersOnly limits the extended key usage to serverAuth, as public CAs do.
+	ServersOnly bool `json:"serversOnly"`
 	// Edition is any text, and is mixed into the keys. Two editions give different certificates for one Secret, as a renewal does.
 	Edition string `json:"edition"`
 	// Fault breaks the Secret: "type", "no-key", "other-key", "garbage", "encrypted", "leaf-last", "too-long".
@@ -48,6 +50,9 @@ func Certificate(spec CertificateSpec) *snapshot.Secret {
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: spec.CommonName}, DNSNames: spec.DNSNames,
 		NotBefore: parseTimeOr(spec.NotBefore, Now().AddDate(0, -1, 0)),
 		NotAfter:  parseTimeOr(spec.NotAfter, Now().AddDate(0, 2, 0)),
+	}
+	if spec.ServersOnly {
+		leaf.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 	}
 	caDER := signCertificate(ca, ca, caKey.Public(), caKey)
 	leafDER := signCertificate(leaf, ca, key.Public(), caKey)

@@ -159,8 +159,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	g.objects, g.census = objects, newListenerCensus()
 	g.members = []*parent{g.parent}
 	g.decideAcceptance(class, adopted)
-	_, g.clientCertFault = objects.checkClientCertificate(obj)
-	addProblems(gatewayClaim, g.clientCertFault)
+	g.readClientCertificate(obj)
 	g.readListeners(objects, g.parent, listenersWithNewestRestrictions(obj))
 	g.readForeign(objects)
 	g.attachListenerPolicies(objects, g.parent, obj)
@@ -238,4 +237,14 @@ func checkListenerCount(listeners []gatewayv1.Listener) *fault {
 			fmt.Sprintf("there are %d listeners; write 1 to %d, and more in ListenerSets", n, maxListeners))
 	}
 	return nil
+}
+
+func (g *gateway) readClientCertificate(obj *snapshot.Gateway) {
+	var secret snapshot.Key
+	secret, g.clientCertFault = g.objects.checkClientCertificate(obj)
+	addProblems(g.claim, g.clientCertFault)
+	if warning := g.objects.index.keyPairChecks[secret].warning; warning != "" && g.clientCertFault == nil {
+		message := fmt.Sprintf("Secret %s: %s", secret, warning)
+		g.claim.Problems = append(g.claim.Problems, g.claim.Warning(clientCertificateField, problem.DoubtfulInput, message))
+	}
 }

@@ -15,7 +15,7 @@ type index struct {
 	grants         snapshot.GrantIndex
 	tlsPolicies    relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
 	listenerSets   relation[snapshot.Key, *snapshot.ListenerSet]      // by Gateway
-	keyPairErrors  map[snapshot.Key]error                             // by Secret: the cached error from parsing its key pair, or nil
+	keyPairChecks  map[snapshot.Key]keyPairCheck                      // by Secret
 
 	parsedTLSPolicies map[*snapshot.BackendTLSPolicy]*parsedTLSPolicy // a cache
 	foreign           foreignIndex
@@ -28,7 +28,7 @@ func newIndex(s Source) *index {
 			annotationReader: foreign.NewReader(s.AnnotationPrefix), acceptsAllRisks: s.IgnoreForeign, mappings: s.Mappings,
 			policies: relation[snapshot.Key, *snapshot.ForeignPolicy]{},
 		},
-		dependencies: newDependencies(), latestSnapshot: &snapshot.Snapshot{}, keyPairErrors: map[snapshot.Key]error{},
+		dependencies: newDependencies(), latestSnapshot: &snapshot.Snapshot{}, keyPairChecks: map[snapshot.Key]keyPairCheck{},
 		parsedTLSPolicies: map[*snapshot.BackendTLSPolicy]*parsedTLSPolicy{},
 		grants:            snapshot.GrantIndex{},
 		tlsPolicies:       relation[snapshot.Key, *snapshot.BackendTLSPolicy]{},
@@ -76,7 +76,7 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	index.updateForeignObjects(s)
 	// If nothing has any dependencies, Gateway API is not in use, so skip the comparisons below.
 	if len(index.dependenciesOf) == 0 {
-		clear(index.keyPairErrors) // Changes of Secrets go unnoticed in this case, so the cache would become outdated.
+		clear(index.keyPairChecks) // Changes of Secrets go unnoticed in this case, so the cache would become outdated.
 		return
 	}
 	// The following objects are only read by the translation of other objects.
@@ -87,7 +87,7 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChangedKey(kindConfigMap, previous.ConfigMaps, s.ConfigMaps, index.markChanged)
 	eachChangedKey(kindNamespace, previous.Namespaces, s.Namespaces, index.markChanged)
 	eachChange(previous.Secrets, s.Secrets, func(key snapshot.Key, old, next *snapshot.Secret) {
-		delete(index.keyPairErrors, key)
+		delete(index.keyPairChecks, key)
 		index.markChanged(kindSecret, key)
 		index.markChanged(querySecretData, key)
 		addedOrRemoved := old == nil || next == nil

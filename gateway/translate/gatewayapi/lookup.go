@@ -142,25 +142,38 @@ func clientCertificateRef(g *snapshot.Gateway) *gatewayv1.SecretObjectReference 
 	return g.Spec.TLS.Backend.ClientCertificateRef
 }
 
+const clientCertificateField = "spec.tls.backend.clientCertificateRef"
+
+// keyPairCheck is the result of parsing a client certificate. Parsing is slow, so it is cached until the Secret changes.
+type keyPairCheck struct {
+	err     error
+	warning string
+}
+
+func checkKeyPair(secret *snapshot.Secret) keyPairCheck {
+	pair, err := pki.ParseLenientPair(secret.Data)
+	if err != nil {
+		return keyPairCheck{err: err}
+	}
+	return keyPairCheck{warning: pair.ClientUsageWarning()}
+}
+
 func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fault) {
 	ref := clientCertificateRef(g)
 	if ref == nil {
 		return snapshot.Key{}, nil
 	}
-	const field = "spec.tls.backend.clientCertificateRef"
+	const field = clientCertificateField
 	const invalidReason = string(gatewayv1.GatewayReasonInvalidClientCertificateRef)
 	secretName, f := l.resolveCertificateRef(keyOf(KindGateway, g.Key), field, *ref, invalidReason)
 	if f != nil {
 		return secretName, f
 	}
 	l.dependOn(querySecretData, secretName)
-	// Parsing is slow, so its error is cached until the Secret changes.
-	if _, known := l.index.keyPairErrors[secretName]; !known {
-		secret := find(l.index.latestSnapshot.Secrets, secretName)
-		_, err := pki.ParseLenientPair(secret.Data)
-		l.index.keyPairErrors[secretName] = err
+	if _, known := l.index.keyPairChecks[secretName]; !known {
+		l.index.keyPairChecks[secretName] = checkKeyPair(find(l.index.latestSnapshot.Secrets, secretName))
 	}
-	if err := l.index.keyPairErrors[secretName]; err != nil {
+	if err := l.index.keyPairChecks[secretName].err; err != nil {
 		return secretName, newFault(field, invalidReason, fmt.Sprintf("Secret %s cannot be used; %v", secretName, err))
 	}
 	return secretName, nil

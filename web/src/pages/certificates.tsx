@@ -6,8 +6,6 @@ import { Badge, Card, Failure, Heading, Message, Tags } from "../parts/basics";
 import { Level } from "../parts/problems";
 import { type Column, counted, PagedTable, paging, Search, type View } from "../parts/table";
 
-const soonMs = 14 * 86_400_000;
-
 /** A failed order is retried within minutes or hours, which a date would not show. */
 function NextOrder({ acme }: Certificate) {
   if (!acme?.nextOrder) return null;
@@ -15,7 +13,7 @@ function NextOrder({ acme }: Certificate) {
   return <div class="soft">next order {left > 0 ? `in ${duration(left)}` : "is due"}</div>;
 }
 
-function expiry({ notAfter, acme }: Certificate) {
+function expiry({ notAfter, expiresSoon, acme }: Certificate) {
   if (!notAfter) return <Badge tone="warn">{acme ? "not issued" : "not known"}</Badge>;
   const left = Date.parse(notAfter) - Date.now();
   return (
@@ -23,7 +21,7 @@ function expiry({ notAfter, acme }: Certificate) {
       {left < 0 ? (
         <Badge tone="bad">expired {duration(left)} ago</Badge>
       ) : (
-        <Badge tone={(acme ? acme.state === "failing" : left < soonMs) ? "warn" : "good"}>in {duration(left)}</Badge>
+        <Badge tone={expiresSoon || acme?.state === "failing" ? "warn" : "good"}>in {duration(left)}</Badge>
       )}{" "}
       <time class="soft" dateTime={notAfter} title={notAfter}>
         {utcDay(notAfter)}

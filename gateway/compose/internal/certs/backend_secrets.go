@@ -48,6 +48,7 @@ func parseBackendSecret(s *snapshot.Secret) (_ *LastGoodSecret, err error) {
 		out.Certificate = pki.CertificatesPEM(pair.Chain)
 		out.PrivateKey = pki.KeyPEM(pair.Key)
 		out.CertificateExpiry = dependencyIn(s.Key, model.BackendClientCertificate, pair.FirstToExpire())
+		out.UsageWarning = pair.ClientUsageWarning()
 	} else if len(s.Data["ca.crt"]) == 0 {
 		return nil, errors.New("it holds neither tls.crt with tls.key nor ca.crt; write at least one of the two")
 	}

@@ -22,6 +22,7 @@ type LastGoodSecret struct {
 	// These are set only in a Secret for TLS to backends, if it has the certificate or the CA.
 	CertificateExpiry model.TLSDependency `json:"-"`
 	CAExpiry          model.TLSDependency `json:"-"`
+	UsageWarning      string              `json:"-"`
 }
 
 func (s *LastGoodSecret) toSecret() *snapshot.Secret {

@@ -55,6 +55,11 @@ func (b *Builder) setBackendTLS(ingressPath *ClaimedPath, route *model.Route, ba
 	if secret == nil {
 		return fmt.Sprintf("Secret %s of %s cannot be used", problem.SecretName(key), ingressPath.Version.Object.Setting("proxy-ssl-secret").Name)
 	}
+	if secret.UsageWarning != "" {
+		message := fmt.Sprintf("Secret %s: %s, or keep only ca.crt if the backend asks for no certificate", key, secret.UsageWarning)
+		field := ingressPath.Version.Object.Setting("proxy-ssl-secret").Field
+		b.Problems = append(b.Problems, ingressPath.Version.Problem(field, problem.DoubtfulInput, message).AsWarning())
+	}
 	identity := b.buildIdentity(settings, secret, backend)
 	route.Profile.Identity = identity.ID
 	return ""
