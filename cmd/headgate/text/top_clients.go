@@ -24,7 +24,7 @@ func (v TopView) Clients(w io.Writer, r clients.Report) error {
 	scope := ifElse(r.Route != "", " of "+admin.OneLine(r.Route), "") + " in the last " + formatPeriod(r)
 	switch {
 	case r.Requests > 0:
-		fmt.Fprintf(&page, "Clients%s, by %s: about %s, %s at the pods\n", scope, r.By, units.FormatCount(int(r.Requests), "request"),
+		fmt.Fprintf(&page, "Clients%s, by %s: about %s, %s at the pods\n", scope, r.By, units.FormatCount(int(r.Requests), "finished request"),
 			ifElse(r.PodSeconds < 10, fmt.Sprintf("%.1fs", r.PodSeconds), fmt.Sprintf("%.0fs", r.PodSeconds)))
 		v.printClientLists(&page, r)
 	case isCounted:

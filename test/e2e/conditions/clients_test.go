@@ -32,11 +32,11 @@ func TestTopNamesTheBusiestClients(t *testing.T) {
 		g.HTTPClient().Get(t.Context(), "http://shop.test/hooks/s3cret;id=t0ken?key=t0ken", crawler...).Must(t)
 	}
 	g.HTTPClient().Get(t.Context(), "http://blog.test/", "X-Forwarded-For: 2001:db8::1").Must(t)
-	product.AwaitText(t, "about 4 requests", func() string { return g.Output("top", "--clients", "--minutes", "10") })
+	product.AwaitText(t, "about 4 finished requests", func() string { return g.Output("top", "--clients", "--minutes", "10") })
 
 	page := g.Output("top", "--route", "shop.test", "--minutes", "10")
 	for _, want := range []string{
-		"about 3 requests", " 203.0.113.7\n", " 203.0.113.0/24\n", `EagerBot\xC2\x9B2J`, " shop.test/hooks/s3cret\n",
+		"about 3 finished requests", " 203.0.113.7\n", " 203.0.113.0/24\n", `EagerBot\xC2\x9B2J`, " shop.test/hooks/s3cret\n",
 	} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page lacks %q:\n%s", want, page)
