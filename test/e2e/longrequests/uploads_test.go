@@ -100,6 +100,20 @@ func TestUnfinishedUploadsFillTheQueueButBlockNoPod(t *testing.T) {
 	s.awaitQueued(0)
 }
 
+func TestAnUploadThatOutlastsTheQueueTimeoutFreesItsPlaceAndIsServed(t *testing.T) {
+	t.Parallel()
+	s, p := busySite(t, shared.Get(t), "", "")
+	s.apply(strings.Replace(shortQueue(1), "10m", "5s", 1), p)
+	upload, end := s.beginUpload()
+	s.awaitQueued(1)
+	s.awaitQueued(0)
+	p.release()
+	s.awaitHeld(p, 0)
+	product.Must(t, end.Close())
+	s.expectAll(upload, http.StatusOK)
+	s.expect(http.StatusOK, s.ingressURL()) // The upload has also freed the only place at the pod.
+}
+
 func TestAKilledWorkerLeavesNoBodyFile(t *testing.T) {
 	t.Parallel()
 	s, p := busySite(t, startGateway(t, ""), "", "")
