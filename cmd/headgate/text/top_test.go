@@ -34,7 +34,7 @@ func TestTopListsClientsInASmallTerminal(t *testing.T) {
 		Paths:      []clients.Entry{{Name: "shop.test/\x1b[2J", RequestShare: 0.05}},
 	}
 	const want = `The requests of edge2 are missing: it does not answer
-Clients of shop.test in the last minute, by requests: about 3120 finished requests, 187s at the pods
+Clients of shop.test in the last minute, by requests: about 3120 finished requests, 187s at th…
 
 No address stands out.
 
