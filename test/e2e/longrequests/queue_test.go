@@ -69,6 +69,15 @@ func TestWaitingRequestsAreAnsweredWhenTheirServiceIsDeleted(t *testing.T) {
 	}
 }
 
+func TestRequestsThatWaitInOldWorkersAreAnsweredWhenTheirServiceIsDeleted(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, startGateway(t, ""))
+	_, _, waiting := fullQueue(s)
+	s.reload()
+	s.Remove(s.name + ".yaml")
+	s.expectAll(waiting, http.StatusServiceUnavailable)
+}
+
 func TestRequestsThatWaitInOldWorkersUseANewPod(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, startGateway(t, ""))

@@ -102,7 +102,8 @@ func TestUnfinishedUploadsFillTheQueueButBlockNoPod(t *testing.T) {
 
 func TestAnUploadThatOutlastsTheQueueTimeoutFreesItsPlaceAndIsServed(t *testing.T) {
 	t.Parallel()
-	s, p := busySite(t, shared.Get(t), "", "")
+	// Other tests reload the shared gateway, and an old worker has no timer that would free the place.
+	s, p := busySite(t, startGateway(t, ""), "", "")
 	s.apply(strings.Replace(shortQueue(1), "10m", "5s", 1), p)
 	upload, end := s.beginUpload()
 	s.awaitQueued(1)

@@ -93,7 +93,8 @@ local peer_registry = peers.new({
             return false
         end
         local last_version = upstreams:last(id)
-        return not last_version or last_version.count == 0
+        -- A timer drops the last version of a deleted upstream, and a worker that is exiting runs no timers.
+        return not last_version or last_version.count == 0 or ngx.worker.exiting()
     end,
     on_abandoned = function(upstream_state, peer, read_variable)
         hung_peer_detector:suspect(upstream_state, peer, read_variable)
