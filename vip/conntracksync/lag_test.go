@@ -32,7 +32,7 @@ func TestNewConnectionsAreCopiedPromptlyBesideManyOpenOnes(t *testing.T) {
 						f := open()
 						owner.process.Load().events.emit(conntrack.Opened, f)
 						time.Sleep(maxLag) // the promise under test, on the fake clock
-						if _, found := findConnection(standby.table, f); !found {
+						if _, found := findConnection(standby.table.open(), f); !found {
 							t.Fatalf("%s %s, a new connection has no copy after %s", clock(), when, maxLag)
 						}
 					}
@@ -54,4 +54,37 @@ func TestNewConnectionsAreCopiedPromptlyBesideManyOpenOnes(t *testing.T) {
 			})
 		})
 	}
+}
+
+// On the fake clock, each sweep needs 0.6 s to skip these flows.
+func TestNewConnectionsAreCopiedPromptlyBesideManyClosedOnes(t *testing.T) {
+	const closedFlows, maxLag = 30_000, 250 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		g := newSimulatedGroup(t, 2)
+		owner, standby := g.hosts[0], g.hosts[1]
+		owner.table.isSlow = true
+		add := func(port int) conntrack.Flow {
+			f := withTimeout(flowFrom(uint16(port)), establishedTimeout())
+			f.State = conntrack.Established
+			if err := owner.table.Add(f); err != nil {
+				t.Fatal(err)
+			}
+			return f
+		}
+		for port := 1; port <= closedFlows; port++ {
+			if err := owner.table.RecordClose(add(port)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		g.start()
+		time.Sleep(2 * retryInterval) // the processes subscribe to the events
+		for n := range int(2 * sweepInterval / maxLag) {
+			f := add(closedFlows + 1 + n)
+			owner.process.Load().events.emit(conntrack.Opened, f)
+			time.Sleep(maxLag) // the promise under test, on the fake clock
+			if _, found := findConnection(standby.table.open(), f); !found {
+				t.Fatalf("%s a new connection has no copy after %s", clock(), maxLag)
+			}
+		}
+	})
 }

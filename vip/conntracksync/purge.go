@@ -21,7 +21,6 @@ func (s *sender) purgeIfDue(now time.Time) {
 		s.secondPurgeAt = time.Time{}
 	}
 	err := s.listings.UpdateFunc(conntrack.Mark, s.needsPurge, func(f conntrack.Flow) error {
-		defer s.keepUp()
 		if f.State == conntrack.TimeWait && !s.hasSourcePortOfOtherHome(f) {
 			// The entry must keep its NAT source port from other clients, because the pod may still have a socket in TIME_WAIT for it.
 			return s.table.Retire(f.Key)
@@ -34,7 +33,6 @@ func (s *sender) purgeIfDue(now time.Time) {
 }
 
 func (s *sender) needsPurge(f conntrack.Flow) bool {
-	s.keepUp()
 	if !f.IsClosed() || !s.IsRouted(f.Service.Addr()) {
 		return false
 	}

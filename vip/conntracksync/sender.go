@@ -65,12 +65,14 @@ type sentCopy struct {
 }
 
 func newSender(rep *Replicator, table, listings flowTable, events flowEvents, updateLinks func()) *sender {
-	return &sender{
+	s := &sender{
 		Replicator: rep, table: table, listings: listings, events: events, updateLinks: updateLinks,
 		drainedAt: time.Now(), processedAt: time.Now(),
 		pending: map[conntrack.Key]pendingFlow{}, copies: map[conntrack.Key]sentCopy{},
 		inherited: inheritedFlows{idleTimeout: establishedTimeout},
 	}
+	listings.OnProgress(s.keepUp)
+	return s
 }
 
 // While connections come and go, run reads their events in batches, because waking up costs more than reading an event.

@@ -143,7 +143,7 @@ func (p *simulatedProcess) Owner(netip.Addr) (host string, forwardedHere bool) {
 	return owner.name, owner == p.host
 }
 
-func (p *simulatedProcess) openTable() (flowTable, error)             { return p.host.table, nil }
+func (p *simulatedProcess) openTable() (flowTable, error)             { return p.host.table.open(), nil }
 func (p *simulatedProcess) watch() (flowEvents, error)                { return p.events, nil }
 func (*simulatedProcess) Addresses() []netip.Addr                     { return []netip.Addr{simulatedService().Addr()} }
 func (*simulatedProcess) IgnoresCopy(conntrack.Flow) bool             { return false }

@@ -61,13 +61,26 @@ func (m *modelTable) Find(k conntrack.Key) (f conntrack.Flow, found bool) {
 	return f, err == nil
 }
 
-func (m *modelTable) List(mark uint32, visit func(conntrack.Flow)) error {
+// modelHandle is one goroutine's handle on a modelTable.
+type modelHandle struct {
+	*modelTable
+	onProgress func()
+}
+
+func (m *modelTable) open() *modelHandle { return &modelHandle{modelTable: m} }
+
+func (m *modelHandle) OnProgress(f func()) { m.onProgress = f }
+
+func (m *modelHandle) List(mark uint32, visit func(conntrack.Flow)) error {
 	m.mu.Lock()
 	keys := slices.Collect(maps.Keys(m.entries))
 	m.mu.Unlock()
 	for i, k := range keys {
 		if m.isSlow && i%100 == 0 {
 			time.Sleep(time.Millisecond) // 20 µs for each entry, which has two keys
+		}
+		if m.onProgress != nil && i%32 == 0 {
+			m.onProgress()
 		}
 		var listed modelEntry
 		if m.withEntry(k, func(e *modelEntry) { listed = *e }) == nil && listed.Key == k && (listed.isActive || mark&conntrack.Active == 0) {
@@ -77,7 +90,7 @@ func (m *modelTable) List(mark uint32, visit func(conntrack.Flow)) error {
 	return nil
 }
 
-func (m *modelTable) UpdateFunc(mark uint32, matches func(conntrack.Flow) bool, update func(conntrack.Flow) error) error {
+func (m *modelHandle) UpdateFunc(mark uint32, matches func(conntrack.Flow) bool, update func(conntrack.Flow) error) error {
 	return m.List(mark, func(f conntrack.Flow) {
 		if matches(f) {
 			_ = update(f) // the model fails only for a missing entry

@@ -378,7 +378,7 @@ func (s *simulation) checkTables() {
 				s.t.Fatalf("%s %s lacks the connection %s, and has %+v", clock(), h.name, c.name, f)
 			}
 		}
-		_ = h.table.List(conntrack.Mark, func(f conntrack.Flow) {
+		_ = h.table.open().List(conntrack.Mark, func(f conntrack.Flow) {
 			c := s.latest[f.Key]
 			if isOpen := !c.hasFinished && idOf(c.Flow) == idOf(f); f.State == conntrack.Established && !isOpen && !s.unreported[idOf(f)] {
 				s.t.Fatalf("%s %s has kept the ended connection %+v; the latest from that port is %s", clock(), h.name, f, c.name)

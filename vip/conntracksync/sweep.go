@@ -107,7 +107,6 @@ func (s *sender) listDueFlows(now time.Time) error {
 	}
 	listedSpread, homeFlows := map[conntrack.Key]bool{}, int64(0)
 	visit := func(f conntrack.Flow) {
-		s.keepUp()
 		var isDue bool
 		if sent, wasSent := s.copies[f.Key]; wasSent && f.IsOpen() && w.includes(f.Key) {
 			s.copies[f.Key] = sentCopy{expires: sent.expires, lastSweep: s.sweeps}

@@ -11,6 +11,7 @@ import (
 // flowTable is a handle on the kernel's table, for one goroutine.
 type flowTable interface {
 	Find(conntrack.Key) (conntrack.Flow, bool)
+	OnProgress(func())
 	List(mark uint32, visit func(conntrack.Flow)) error
 	UpdateFunc(mark uint32, matches func(conntrack.Flow) bool, update func(conntrack.Flow) error) error
 	Add(conntrack.Flow) error
