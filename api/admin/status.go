@@ -365,10 +365,14 @@ type Certificate struct {
 	NotBefore time.Time `json:"notBefore,omitzero"`
 }
 
-// ExpiresSoon has the same rule as the alert HeadgateCertificateExpiresSoon. It is true in the last 15 days of a 90-day certificate, by
-// which time the renewal must have been failing for two weeks.
+// ExpiresSoon judges a certificate's validity period by the same rule as the alert HeadgateCertificateExpiresSoon. It is true in the last
+// 15 days of a 90-day certificate, by which time the renewal must have been failing for two weeks.
+func ExpiresSoon(notBefore, notAfter, now time.Time) bool {
+	return notAfter.Sub(now) < ExpiryNotice(notAfter.Sub(notBefore))
+}
+
 func (c Certificate) ExpiresSoon(now time.Time) bool {
-	return c.NotAfter.Sub(now) < ExpiryNotice(c.NotAfter.Sub(c.NotBefore))
+	return ExpiresSoon(c.NotBefore, c.NotAfter, now)
 }
 
 // OneLine removes line breaks and control characters from a text, and truncates it. The result is safe for a terminal, and for

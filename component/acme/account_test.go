@@ -30,6 +30,30 @@ func (e *testEnv) renewShop() {
 	e.advance(15 * time.Second)
 }
 
+func TestTheAccountURLIsLoggedOnceAfterEachStart(t *testing.T) {
+	simulate(t, func(t *testing.T, env *testEnv) {
+		wantLogged := func(when string, want int) {
+			t.Helper()
+			got := 0
+			env.withLock(func() {
+				for account := range env.accounts {
+					got += strings.Count(env.log.String(), "url=fake://ca/account/"+account+"\n")
+				}
+			})
+			if got != want {
+				t.Errorf("%s, the log has the account's URL %d times, want %d:\n%s", when, got, want, env.log.String())
+			}
+		}
+		env.issueShop()
+		wantLogged("after the registration", 1)
+		env.renewShop()
+		wantLogged("after a renewal", 1)
+		env.start()
+		env.renewShop()
+		wantLogged("after a restart", 2)
+	})
+}
+
 func TestAnAccountThatTheCAHasLostIsRegisteredAgain(t *testing.T) {
 	simulate(t, func(_ *testing.T, env *testEnv) {
 		env.issueShop()

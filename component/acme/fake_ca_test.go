@@ -26,6 +26,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/test/kit/testcert"
+	"headgate/test/kit/testlog"
 )
 
 type validationOutcome int
@@ -63,6 +64,8 @@ type testEnv struct {
 	revokedBy           []string               // which key signed each revocation: "account" or "certificate"
 	// suggestedRenewal is the start of the renewal window that the CA suggests to a client of directoryWithARI.
 	suggestedRenewal time.Time
+
+	log testlog.Buffer
 }
 
 const gatewayAddress = "192.0.2.1"
@@ -89,7 +92,7 @@ func simulate(t *testing.T, test func(t *testing.T, env *testEnv)) {
 func (e *testEnv) start() {
 	e.stop()
 	m := New(Config{
-		ACME: e.settings, Host: "a", Dir: e.dir, Now: time.Now, Log: slog.New(slog.DiscardHandler),
+		ACME: e.settings, Host: "a", Dir: e.dir, Now: time.Now, Log: slog.New(slog.NewTextHandler(&e.log, nil)),
 		SetTokens: func(context.Context, map[string]string) error { return nil },
 		Addresses: func() []netip.Addr { return []netip.Addr{netip.MustParseAddr(gatewayAddress)} },
 	})

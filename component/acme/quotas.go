@@ -203,10 +203,8 @@ func (q domainQuota) denyReason(c candidate) string {
 		return ""
 	}
 	// A quota must never make a trusted certificate expire.
-	if sharesImportedCertificate(c.Record) {
-		if served := (admin.Certificate{NotBefore: c.Leaf().NotBefore, NotAfter: c.Leaf().NotAfter}); served.ExpiresSoon(q.now) {
-			return ""
-		}
+	if sharesImportedCertificate(c.Record) && admin.ExpiresSoon(c.Leaf().NotBefore, c.Leaf().NotAfter, q.now) {
+		return ""
 	}
 	domain := registeredDomain(c.Name)
 	key := domainAndNamespace{domain, c.namespace}

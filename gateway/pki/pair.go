@@ -212,6 +212,7 @@ func checkKeyMatchesLeaf(chain []*x509.Certificate, key crypto.Signer, labels La
 // ClientUsageWarning says why a server would refuse the leaf as a client certificate, or returns "". A certificate without extended key
 // usages is good for all of them.
 func (p Pair) ClientUsageWarning() string {
+	// anyExtendedKeyUsage does not count. Go accepts it, but OpenSSL, and with it nginx, reports an "unsuitable certificate purpose".
 	usages := p.Leaf.ExtKeyUsage
 	if len(usages) == 0 || slices.Contains(usages, x509.ExtKeyUsageClientAuth) {
 		return ""

@@ -162,7 +162,7 @@ func (u Use) Describe(problems []problem.Problem, now time.Time) Certificate {
 		Hosts: u.hosts[:min(len(u.hosts), maxNames)], HostCount: len(u.hosts),
 		Listeners: u.listeners[:min(len(u.listeners), maxNames)], ListenerCount: len(u.listeners),
 	}
-	c.ExpiresSoon = !c.NotAfter.IsZero() && admin.Certificate{NotBefore: u.certificate.NotBefore, NotAfter: c.NotAfter}.ExpiresSoon(now)
+	c.ExpiresSoon = !c.NotAfter.IsZero() && admin.ExpiresSoon(u.certificate.NotBefore, c.NotAfter, now)
 	namespace, name, _ := strings.Cut(c.ID, "/")
 	c.Problems = assemble.ProblemsOf(problems, "Secret", namespace, name)
 	if leaf := u.leaf(); leaf != nil {

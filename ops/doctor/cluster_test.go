@@ -98,8 +98,8 @@ func TestUnsupportedKubernetes(t *testing.T) {
 	for version, warnings := range map[string][]string{
 		"v1.24.17":     {"warn Kubernetes v1.24.17 is not supported…upgrade Kubernetes to 1.25"},
 		"v1.25.0+k3s1": nil,
-		"v1.37.9":      nil,
-		"v1.38.0-rc.1": {"warn Kubernetes v1.38.0-rc.1 is not tested…try it on a test cluster"},
+		"v1.38.9":      nil,
+		"v1.39.0-rc.1": {"warn Kubernetes v1.39.0-rc.1 is not tested…try it on a test cluster"},
 	} {
 		r := newTestChecker(t, "")
 		r.checkKubernetesVersion([]byte(`{"gitVersion":"` + version + `"}`))

@@ -17,7 +17,7 @@ import (
 type VersionRange struct{ Project, Oldest, Newest string }
 
 // KubernetesVersions returns the supported releases of Kubernetes.
-func KubernetesVersions() VersionRange { return VersionRange{"Kubernetes", "1.25", "1.37"} }
+func KubernetesVersions() VersionRange { return VersionRange{"Kubernetes", "1.25", "1.38"} }
 
 // GatewayAPIVersions returns the supported releases of Gateway API.
 func GatewayAPIVersions() VersionRange { return VersionRange{"Gateway API", "1.0", "1.7"} }

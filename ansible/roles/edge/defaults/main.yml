@@ -8,7 +8,7 @@ edge_package_state: present
 edge_allow_downgrade: false
 edge_repository: ""
 edge_apt_source: ""
-# OpenResty has no repository for a release after 9.
+# OpenResty's repository for RHEL ends at release 9. Only the one for Rocky Linux has release 10.
 edge_openresty_repository: "https://openresty.org/package/rhel/{{ [ansible_facts.distribution_major_version | default(9) | int, 9] | min }}/$basearch"
 edge_openresty_key: https://openresty.org/package/pubkey2.gpg
 

@@ -43,7 +43,8 @@ argument_specs:
         default: ""
       edge_openresty_repository:
         description:
-          - Base URL of a dnf repository with OpenResty. The default is OpenResty's own for RHEL 9, also on later releases, which have none.
+          - Base URL of a dnf repository with OpenResty. The default is OpenResty's own for RHEL 9, also on later releases.
+          - OpenResty has packages for Rocky Linux 10, but none for RHEL 10. To use them, add that repository before the role runs.
           - The role adds it only if dnf finds neither OpenResty nor nginx's Lua module. Empty leaves the repositories of the host alone.
         type: str
       edge_openresty_key:
