@@ -20,7 +20,6 @@ import (
 	"k8s.io/client-go/restmapper"
 	"k8s.io/client-go/util/keyutil"
 	"k8s.io/controller-manager/pkg/informerfactory"
-	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/controller/deployment"
 	"k8s.io/kubernetes/pkg/controller/endpointslice"
 	"k8s.io/kubernetes/pkg/controller/garbagecollector"
@@ -62,9 +61,9 @@ func newControllers(ctx context.Context, cfg *rest.Config, keys pki) (*controlle
 		started:           make(chan struct{}),
 	}
 	c.addEndpointSlice(ctx)
-	c.addReplicaSet(ctx)
 	c.addNamespace(ctx, metadataClient)
 	for _, add := range []func() error{
+		func() error { return c.addReplicaSet(ctx) },
 		func() error { return c.addDeployment(ctx) },
 		func() error { return c.addServiceAccounts(ctx) },
 		func() error { return c.addTokens(ctx, keys) },
@@ -114,15 +113,21 @@ func (c *controllers) addEndpointSlice(ctx context.Context) {
 	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, workers) })
 }
 
-func (c *controllers) addReplicaSet(ctx context.Context) {
-	ctrl := replicaset.NewReplicaSetController(ctx, c.typedInformers.Apps().V1().ReplicaSets(), c.typedInformers.Core().V1().Pods(),
-		c.client, replicaset.BurstReplicas)
+func (c *controllers) addReplicaSet(ctx context.Context) error {
+	scheduling := c.typedInformers.Scheduling().V1beta1()
+	ctrl, err := replicaset.NewReplicaSetController(ctx, c.typedInformers.Apps().V1().ReplicaSets(), c.typedInformers.Core().V1().Pods(),
+		scheduling.Workloads(), scheduling.PodGroups(), c.client, replicaset.BurstReplicas)
+	if err != nil {
+		return err
+	}
 	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, workers) })
+	return nil
 }
 
 func (c *controllers) addDeployment(ctx context.Context) error {
 	ctrl, err := deployment.NewDeploymentController(ctx, c.typedInformers.Apps().V1().Deployments(),
-		c.typedInformers.Apps().V1().ReplicaSets(), c.typedInformers.Core().V1().Pods(), c.client)
+		c.typedInformers.Apps().V1().ReplicaSets(), c.typedInformers.Core().V1().Pods(), c.typedInformers.Scheduling().V1beta1().Workloads(),
+		c.client)
 	if err != nil {
 		return err
 	}
@@ -139,7 +144,7 @@ func (c *controllers) addNamespace(ctx context.Context, metadataClient metadata.
 
 func (c *controllers) addServiceAccounts(ctx context.Context) error {
 	core := c.typedInformers.Core().V1()
-	ctrl, err := serviceaccount.NewServiceAccountsController(klog.FromContext(ctx), core.ServiceAccounts(),
+	ctrl, err := serviceaccount.NewServiceAccountsController(ctx, core.ServiceAccounts(),
 		core.Namespaces(), c.client, serviceaccount.DefaultServiceAccountsControllerOptions())
 	if err != nil {
 		return err
@@ -164,7 +169,7 @@ func (c *controllers) addTokens(ctx context.Context, keys pki) error {
 		return err
 	}
 	core := c.typedInformers.Core().V1()
-	ctrl, err := serviceaccount.NewTokensController(klog.FromContext(ctx), core.ServiceAccounts(), core.Secrets(), c.client,
+	ctrl, err := serviceaccount.NewTokensController(ctx, core.ServiceAccounts(), core.Secrets(), c.client,
 		serviceaccount.TokensControllerOptions{TokenGenerator: generator, RootCA: ca})
 	if err != nil {
 		return err
