@@ -45,7 +45,7 @@ func encodeUpstream(u *model.Upstream) []byte {
 		Reserve:       u.Reserve,
 		Outside:       u.Outside,
 	}
-	// Release 1.1 rejects the word "adaptive", and takes a missing algorithm for round robin. So a host that goes back can serve this state.
+	// The proxy takes a missing algorithm for "adaptive". Naming it would change the checksums that hosts of different releases compare.
 	if u.Algorithm != model.Adaptive {
 		body.Algorithm = algorithm(u.Algorithm)
 	}

@@ -33,7 +33,7 @@ func startEchoPair(t *testing.T) (a, b *testHost) {
 }
 
 // memberMeta is the metadata that a member publishes by gossip. Its first nine bytes stand in for the header.
-const memberMeta = "\x01instancevip=7947 policies" + tlsMetaSuffix
+const memberMeta = "\x01instancevip=7947 policies"
 
 func (h *testHost) setMember(name string, address netip.AddrPort) {
 	node := &memberlist.Node{Name: name, Addr: address.Addr().AsSlice(), Port: address.Port(), Meta: []byte(memberMeta)}

@@ -22,8 +22,6 @@ type delegate struct{ g *Gossip }
 const (
 	metaVersion     = 1
 	metaHeaderBytes = 1 + 8
-	// Release 1.1 appends tlsMetaSuffix to its metadata. It has no meaning.
-	tlsMetaSuffix = " tls"
 	// leavingMetaSuffix is needed because memberlist does not tell its delegate whether a node has left or died.
 	leavingMetaSuffix = " bye"
 )
@@ -41,8 +39,7 @@ func parseMeta(b []byte) []byte {
 	if len(b) < metaHeaderBytes || b[0] != metaVersion {
 		return nil
 	}
-	meta := bytes.TrimSuffix(b[metaHeaderBytes:], []byte(tlsMetaSuffix))
-	return append([]byte{}, bytes.TrimSuffix(meta, []byte(leavingMetaSuffix))...)
+	return append([]byte{}, bytes.TrimSuffix(b[metaHeaderBytes:], []byte(leavingMetaSuffix))...)
 }
 
 func processOf(n *memberlist.Node) process {
@@ -79,7 +76,7 @@ func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.updateMember(n) }
 
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	name := n.Name
-	leftGracefully := bytes.HasSuffix(bytes.TrimSuffix(n.Meta, []byte(tlsMetaSuffix)), []byte(leavingMetaSuffix))
+	leftGracefully := bytes.HasSuffix(n.Meta, []byte(leavingMetaSuffix))
 	d.g.mu.Lock()
 	delete(d.g.members, name)
 	d.g.removeLink(name)

@@ -41,7 +41,7 @@ func TestTheCertificateOfThePreviousReleaseProvesTheSecret(t *testing.T) {
 	}
 }
 
-// A member's metadata holds the application's text, an instance ID of the process, and a marker for TLS support.
+// A member's metadata holds the application's text, and an instance ID of the process.
 func TestMemberMetadataOfThePreviousRelease(t *testing.T) {
 	sample := samples.Messages(t, samples.Previous.Path("identity.txt"), "metadata")[0]
 	if got := string(parseMeta(sample)); got != "vip=7947 policies 192.0.2.1" {

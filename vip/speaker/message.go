@@ -201,7 +201,7 @@ const (
 	flagDraining
 	flagLeaving
 	flagLongLifetime
-	_ // reserved, because release 1.1 always sets it
+	_ // unused; the next flag must keep its position
 	flagRingEnabled
 )
 

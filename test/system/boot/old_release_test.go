@@ -7,14 +7,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// release10 is the newest release that must be stopped before an upgrade.
-var release10 = release{"c31fe1ec6de43dc099e856e4a18e31044b26f290", "1.0.0+1799143348.gc31fe1ec6de4"}
+// release11 is the newest release that must be stopped before an upgrade.
+var release11 = release{"6ceb46cf6a7dd5f0c424d0874a56a9aaeb7cba98", "1.1.0+1799186055.g6ceb46cf6a7d"}
 
-// runWithRelease10 is like runInOwnProcess, and adds the packages of release10 to the child's lab.
+// runWithRelease11 is like runInOwnProcess, and adds the packages of release11 to the child's lab.
 // The parent builds them, because the child has no network.
-func runWithRelease10(t *testing.T) bool {
+func runWithRelease11(t *testing.T) bool {
 	t.Helper()
-	dir, err := baseLab.packagesOf(t.Context(), release10)
+	dir, err := baseLab.packagesOf(t.Context(), release11)
 	product.Must(t, err)
 	if runInOwnProcess(t) {
 		return true
@@ -24,14 +24,14 @@ func runWithRelease10(t *testing.T) bool {
 }
 
 func TestTheDebReplacesAnOldReleaseOnlyAfterAStop(t *testing.T) {
-	if runWithRelease10(t) {
+	if runWithRelease11(t) {
 		return
 	}
 	l := currentLab()
 	l.indexRepository(t)
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge9", 29), newHost(t, l, "edge10", 30)}}
 	startUDPEcho(t)
-	p.configure(t, release10.version)
+	p.configure(t, release11.version)
 	install := "export DEBIAN_FRONTEND=noninteractive; " + installCommand(newVersion)
 	runStages(t, []stage{
 		{"the release serves", p.testOldReleaseServes},
@@ -54,18 +54,18 @@ func TestTheDebReplacesAnOldReleaseOnlyAfterAStop(t *testing.T) {
 }
 
 func TestTheRPMReplacesAnOldReleaseOnlyAfterAStop(t *testing.T) {
-	if runWithRelease10(t) {
+	if runWithRelease11(t) {
 		return
 	}
 	startBackend(t)
 	r := newRPMHost(t, currentLab(), "edge12", 32)
-	r.dnf(t, "install headgate-"+release10.version)
+	r.dnf(t, "install headgate-"+release11.version)
 	const install = "dnf --assumeyes upgrade headgate"
 	runStages(t, []stage{
 		{"the release serves", r.testStart},
 		{"the refusal", func(t *testing.T) {
 			assertNoLossDuring(t, r.address, "a refused upgrade", func() { r.assertRefuses(t, install) })
-			r.mustRun(t, "rpm -q headgate-"+release10.version+" && headgate status")
+			r.mustRun(t, "rpm -q headgate-"+release11.version+" && headgate status")
 		}},
 		{"stop, upgrade, start", func(t *testing.T) {
 			r.stopAllUnits(t, install)
@@ -79,12 +79,12 @@ func TestTheRPMReplacesAnOldReleaseOnlyAfterAStop(t *testing.T) {
 func (h *host) assertRefuses(t *testing.T, install string) {
 	t.Helper()
 	out := h.mustFail(t, install+" </dev/null 2>&1")
-	for _, wayOut := range []string{"stop headgate on all hosts", "upgrade all hosts to 1.1"} {
+	for _, wayOut := range []string{"stop headgate on all hosts", "upgrade all hosts to 1.2"} {
 		if !strings.Contains(out, wayOut) {
 			t.Errorf("the refusal lacks %q:\n%s", wayOut, out)
 		}
 	}
-	if got := h.mustRun(t, "headgate version"); !strings.Contains(got, release10.version) {
+	if got := h.mustRun(t, "headgate version"); !strings.Contains(got, release11.version) {
 		t.Errorf("after the refusal, the binary is %s", got)
 	}
 }

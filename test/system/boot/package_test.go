@@ -33,7 +33,7 @@ func TestVersionIsHigherThanAllReleases(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Up to 0.6, a build from git had the count of its commits after the "+". Later ones have their commit's time there.
-	for _, earlier := range []string{"0.6.0+9999.gffffffffffff", release10.version, string(samples.Previous), oldVersion} {
+	for _, earlier := range []string{"0.6.0+9999.gffffffffffff", release11.version, string(samples.Previous), oldVersion} {
 		for _, version := range []string{newVersion, strings.TrimSpace(string(versionWithoutGit))} {
 			if err := shell(t.Context(), "", `dpkg --compare-versions "$1" gt "$2"`, version, earlier); err != nil {
 				t.Errorf("%s is not above %s: %v", version, earlier, err)
