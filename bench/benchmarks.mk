@@ -185,6 +185,9 @@ bench-regex: ## measure how long bad regular expressions hold a worker (root; QU
 	$(GO_ENV) go build -o bin/bench-regex ./bench/regex
 	@bin/bench-regex
 
+# Playwright does not stop the daemon after a signal. So it runs in a PID namespace, which the kernel ends with the recipe's shell.
+# The final exit keeps that shell from replacing itself with unshare, which ignores SIGTERM.
 bench-dashboard: deps ## measure the first paint at 50,000 routes, and the cost of an open dashboard (root; QUICK=1: short)
 	@$(MAKE) build
-	@cd web && HEADGATE_TEST_BINARY="$(CURDIR)/bin/headgate" unshare --net sh -c 'ip link set lo up && node_modules/.bin/playwright test --project=bench'
+	@cd web && HEADGATE_TEST_BINARY="$(CURDIR)/bin/headgate" setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child \
+		bash -c 'ip link set lo up && node_modules/.bin/playwright test --project=bench; exit'; exit

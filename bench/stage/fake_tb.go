@@ -23,7 +23,11 @@ type fakeTB struct {
 type fatalPanic struct{ text string }
 
 // RunWithTB calls f with a testing.TB, runs the registered cleanups, and returns the reported failures as an error.
+// It does not call f once ctx has ended, so an interrupted benchmark sets up no further lab.
 func RunWithTB(ctx context.Context, f func(t testing.TB)) (err error) {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	tb := &fakeTB{ctx: ctx}
 	defer func() {
 		if r := recover(); r != nil {

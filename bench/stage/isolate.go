@@ -39,7 +39,7 @@ func Isolated() bool { return os.Getenv(isolatedVariable) != "" }
 // addresses of 10.244.0.0/16 are local. Benchmarks use these addresses for pods, because the API server rejects loopback addresses as
 // endpoints.
 //
-// The child runs in its own session with HighPriority. When ctx ends, Isolate sends it SIGTERM and waits. It needs root and iproute2.
+// The child runs in its own session with HighPriority, and no process that it has started outlives Isolate. It needs root and iproute2.
 func Isolate(ctx context.Context, policy CorePolicy) (int, error) {
 	if os.Geteuid() != 0 {
 		return 0, errors.New("a network namespace of its own and pinned workers need root: run this as root")
@@ -60,21 +60,16 @@ func Isolate(ctx context.Context, policy CorePolicy) (int, error) {
 	}
 	// The shell sets up the network, and then replaces itself with this program ($0) and its arguments ($@).
 	const setup = `ip link set lo up && ip route add local 10.244.0.0/16 dev lo && exec "$0" "$@"`
-	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", setup, self}, os.Args[1:]...)...)
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", append([]string{"-c", setup, self}, os.Args[1:]...)...)
 	cmd.Env = append(os.Environ(), isolatedVariable+"="+strconv.Itoa(measuredCore))
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	// With its own session, the child gets Ctrl-C only once, through this process, and does not share the priority of the user's shell.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGTERM, Setsid: true}
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	err = cmd.Run()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && exit.ExitCode() >= 0 { // the code is -1 if a signal has killed the child
-		return exit.ExitCode(), nil
-	}
+	code, err := supervise(ctx, cmd)
 	if err != nil {
 		return 0, fmt.Errorf("run in a network namespace: %w", err)
 	}
-	return 0, nil
+	return code, nil
 }
 
 func applyCorePolicy(policy CorePolicy) (int, error) {

@@ -98,6 +98,9 @@ func TestSetPriorityIgnoresAMissingProcess(t *testing.T) {
 const childVariable = "BENCH_TEST_WAITS"
 
 func TestMain(m *testing.M) {
+	if behavior := os.Getenv(behaviorVariable); behavior != "" {
+		os.Exit(sampleBenchmark(behavior).Main())
+	}
 	if os.Getenv(childVariable) == "" {
 		os.Exit(m.Run())
 	}
