@@ -18,6 +18,7 @@ export default defineConfig({
   outputDir: "../test-artifacts/playwright",
   projects: [
     { name: "tests", testMatch: "*.spec.ts", use: withExampleComAt("127.0.0.1") },
+    { name: "first-visit", testMatch: "first-visit.browser.ts" },
     { name: "manual", testMatch: "manual.browser.ts" },
     { name: "bench", testMatch: "*.bench.ts" },
     { name: "login", testMatch: "login.browser.ts", use: withExampleComAt("192.0.2.10") },

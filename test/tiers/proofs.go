@@ -24,6 +24,9 @@ func proofs(packages testPackages) []piece {
 			only("test/e2e/gateway", "TestGatewayOverHTTP3"),
 			only("sync/nginx/nginxproc", quicListenerTests),
 		)}}},
+		{name: "browser", stages: []stage{
+			{name: "Chromium", parallel: 1, jobs: []job{only("test/integration/dashboard", "TestFirstVisitInChromium")}},
+		}},
 		{name: "package", stages: []stage{buildStage("testcluster"), bootStage(only("test/system/boot", bootProofs))}},
 		{name: "failover", stages: []stage{labStage("failover", 1, only("test/system/vip",
 			"TestVIP/planned_moves TestVIP/speaker_killed TestVIP/link_down TestVIP/proxy_dies_and_hangs TestVIP/services:_failover"))}},

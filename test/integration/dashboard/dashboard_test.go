@@ -19,14 +19,27 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
-// HEADGATE_TEST_GREP selects tests by their title, and HEADGATE_TEST_SCREENSHOTS names a folder for pictures of all pages.
-func TestInChromium(t *testing.T) {
+// playwright returns the command that runs a project of web/playwright.config.ts, or skips the test if something is missing.
+func playwright(t *testing.T, project string, arguments ...string) *exec.Cmd {
+	t.Helper()
 	needs.OrSkip(t, needs.Root(), netns.Isolated())
 	product.DependOnSources(t, "web/src", "web/tests", "web/playwright.config.ts", "web/package-lock.json")
 	needs.OrSkip(t, needs.File("../../../web/node_modules", "make deps"), needs.Programs("chromium"))
-	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project=tests", "--output", t.TempDir(),
-		"--grep", cmp.Or(os.Getenv("HEADGATE_TEST_GREP"), "."))
-	cmd.Dir, cmd.Env = "../../../web", append(os.Environ(), startCA(t)...)
+	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project", project, "--output", t.TempDir())
+	cmd.Args = append(cmd.Args, arguments...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = "../../../web", t.Output(), t.Output()
+	return cmd
+}
+
+// This is the scenario of CI's gate, so it must stay short.
+func TestFirstVisitInChromium(t *testing.T) {
+	product.Must(t, playwright(t, "first-visit").Run())
+}
+
+// HEADGATE_TEST_GREP selects tests by their title, and HEADGATE_TEST_SCREENSHOTS names a folder for pictures of all pages.
+func TestInChromium(t *testing.T) {
+	cmd := playwright(t, "tests", "--grep", cmp.Or(os.Getenv("HEADGATE_TEST_GREP"), "."))
+	cmd.Env = append(os.Environ(), startCA(t)...)
 	// The Playwright tests of virtual IP addresses start two edge hosts. Each host gets a network namespace of its own, away from
 	// that of the test, because Chromium cancels its requests whenever an address changes in its namespace.
 	lan := netns.NewLAN(t)
@@ -35,7 +48,6 @@ func TestInChromium(t *testing.T) {
 		lan.Join(t, host, "eth0", netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", number)))
 		cmd.Env = append(cmd.Env, fmt.Sprintf("HEADGATE_TEST_NETNS%d=%s", number, namespacePath(t, host)))
 	}
-	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
 	product.Must(t, cmd.Run())
 }
 
