@@ -1,15 +1,6 @@
 --- The methods of `r`, the request object that the hooks of filters receive.
 --
--- The methods use these fields of a request.
---   host, route  the host and the route that the request has matched. route.plan holds the hooks of the route's filters.
---   listener     the kind of listener on which the request has arrived: "http", "https", or "forwarded" if a trusted proxy may be in front
---   get          reads an nginx variable: r.get("host") returns $host
---   stamp        the version of the configuration that the daemon has pushed to nginx. Every lookup of a pushed object, such as an
---                upstream or an address list, takes it as an argument.
---   explaining   true for the test requests of `headgate explain`
---   phase        private: a table of functions from the router, for example to send an error response (route/guarded.lua). It is not
---                the name of an nginx phase.
---   runner       private: runs the filters, and decides which restarts and calls they may make (route/filters.lua)
+-- docs/design/filters.md has the table of its fields and their owners.
 local list_contains = require("headgate.http.address_list").admits
 local auth_reason = require "headgate.pdk.auth_reason"
 local exceptions = require "headgate.pdk.exceptions"
