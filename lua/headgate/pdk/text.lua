@@ -11,7 +11,7 @@ return {
     host_name = redirect.name, -- returns a Host header without its port, if it is safe for a redirect
     without_slash = redirect.without_slash, -- removes the trailing slash of a target without a query
     unmapped = text.unmapped, -- converts an IPv4-mapped IPv6 address to IPv4
-    client_network = require "headgate.http.client_network", -- reduces a binary address to the part that identifies a client
+    client_name = require "headgate.http.client_name",
     in_place = span.of, -- makes a span, a string-like view of nginx's memory that avoids a copy
     join = span.join,
     look_up = span.look_up, -- indexes a table with a string or a span

@@ -7,7 +7,7 @@
 -- docs/design/load-balancing.md has the reasons.
 local ffi = require "ffi"
 
-local client_network = require "headgate.http.client_network"
+local client_name = require "headgate.http.client_name"
 local increment = require "headgate.shared.tally"
 local mapping = require "headgate.shared.mapping"
 
@@ -33,15 +33,14 @@ local IPV6_PREFIX_BITS = 64
 -- A count is deleted with its last request, so this only removes those of a dead worker. It exceeds the longest queue timeout.
 local COUNT_SECONDS = 900
 
---- The first character keeps the kinds of names apart.
-local function client_name(r, get)
+local function identify_client(r, get)
     local claims = r and r.claims
     if claims and claims.sub then
-        return "s" .. tostring(claims.iss) .. "\n" .. tostring(claims.sub)
+        return client_name.of_subject(claims)
     elseif r and r.password_user then
-        return "p" .. r.password_user
+        return client_name.of_password_user(r.password_user)
     end
-    return "a" .. client_network(get("binary_remote_addr"), IPV6_PREFIX_BITS)
+    return client_name.of_address(get("binary_remote_addr"), IPV6_PREFIX_BITS)
 end
 
 local function round_of(queue)
@@ -65,7 +64,7 @@ function _M.open(deps)
     local self = {}
 
     local function find_client(queue, r)
-        local hash = deps.keyed_hash(queue.ticket_key .. "\n" .. client_name(r, deps.get))
+        local hash = deps.keyed_hash(queue.ticket_key .. "\n" .. identify_client(r, deps.get))
         local a, b, c, d, e, f = hash:byte(1, 6)
         return {
             cell = cells[a * 256 + b], id = ((c * 256 + d) * 256 + e) * 256 + f + 1, -- never 0, which is the ID in an unused cell

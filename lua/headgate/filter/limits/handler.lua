@@ -14,7 +14,7 @@
 --   group          true if all gateway hosts enforce the limit together
 --   counters       an ID that is unique to this limit, and keeps its counts apart from those of other limits
 local claims = require "headgate.pdk.claims"
-local client_network = require("headgate.pdk.text").client_network
+local client_name = require("headgate.pdk.text").client_name
 local concurrency = require "headgate.filter.limits.concurrency"
 local quota = require "headgate.filter.limits.quota"
 local rate = require "headgate.filter.limits.rate"
@@ -24,8 +24,6 @@ local max = math.max
 local _M = {}
 
 local TOO_MANY_REQUESTS = 429
--- The first character of a client's identifier says where the rest comes from, so that a claim, a subject and an IP cannot collide.
-local CLAIM_PREFIX, SUBJECT_PREFIX, CLIENT_IP_PREFIX = "c", "s", "a"
 
 --- Identify the client of a request: by the configured claim, else by the authenticated subject, else by the client IP. Because of this
 -- fallback, a client cannot avoid a limit by omitting a claim.
@@ -36,12 +34,12 @@ local function client_identifier(limit, r, client_claims)
     if client_claims and limit.by ~= "address" then
         local value = limit.read_claim and limit.read_claim(client_claims)
         if value then
-            return CLAIM_PREFIX .. value, "identities"
+            return client_name.of_claim(value), "identities"
         elseif client_claims.sub then
-            return SUBJECT_PREFIX .. tostring(client_claims.iss) .. "\n" .. tostring(client_claims.sub), "identities"
+            return client_name.of_subject(client_claims), "identities"
         end
     end
-    return CLIENT_IP_PREFIX .. client_network(r.get("binary_remote_addr"), limit.ipv6Prefix), "addresses"
+    return client_name.of_address(r.get("binary_remote_addr"), limit.ipv6Prefix), "addresses"
 end
 
 local function explain(limit, r)

@@ -28,26 +28,6 @@ local UNLISTED_PATH = "/" .. UNUSED_BYTE
 local CANNOT_EXAMINE_REASON = "the path can be interpreted in too many ways, or a regular expression cannot be run on one of them, "
     .. "and other paths of the host have checks that this route lacks"
 
---- The result has the host's distinct sets of checks as its keys, and is NONE if no route has a check.
-local function get_check_sets(host, left_out_route)
-    if not host.check_sets then
-        local sets = {}
-        -- An entry is one of three things: a Gateway API rule with several routes (variants), such a rule with one route, or a route of an
-        -- Ingress.
-        for _, entry in ipairs(host) do
-            local routes = entry.variants or { entry.route or entry }
-            for _, route in ipairs(routes) do
-                local set = checks.of(route)
-                if next(set) and route ~= left_out_route then
-                    sets[set] = true
-                end
-            end
-        end
-        host.check_sets = next(sets) and sets or NONE
-    end
-    return host.check_sets
-end
-
 local function is_of_other_namespace(route, other_route)
     local namespace, other_namespace = loose.owner_of(route), loose.owner_of(other_route)
     return namespace and other_namespace and namespace ~= other_namespace
@@ -93,6 +73,27 @@ function _M.new(deps)
         return host.catch_all
     end
 
+    --- The result has the host's distinct sets of checks as its keys, and is NONE if no route has a check. It leaves out
+    -- the catch-all route, because whether that counts depends on the request's namespace.
+    local function get_check_sets(host)
+        if not host.check_sets then
+            local sets, catch_all = {}, catch_all_of(host)
+            -- An entry is one of three things: a Gateway API rule with several routes (variants), such a rule with one route, or a route
+            -- of an Ingress.
+            for _, entry in ipairs(host) do
+                local routes = entry.variants or { entry.route or entry }
+                for _, route in ipairs(routes) do
+                    local set = checks.of(route)
+                    if next(set) and route ~= catch_all then
+                        sets[set] = true
+                    end
+                end
+            end
+            host.check_sets = next(sets) and sets or NONE
+        end
+        return host.check_sets
+    end
+
     local function is_foreign_catch_all(route, host, serving_route)
         if checks.is_not_found(checks.of(route)) and is_of_other_namespace(route, serving_route) then
             for _, candidate_host in ipairs((router:chain(host))) do
@@ -120,7 +121,7 @@ function _M.new(deps)
             if catch_all and not is_of_other_namespace(catch_all, route) and not checks.includes(passed_checks, checks.of(catch_all)) then
                 return true
             end
-            for required_checks in pairs(get_check_sets(candidate_host, catch_all)) do
+            for required_checks in pairs(get_check_sets(candidate_host)) do
                 if checks.has_deny_rules(required_checks) or not checks.includes(passed_checks, required_checks) then
                     return true
                 end
