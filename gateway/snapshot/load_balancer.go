@@ -17,8 +17,8 @@ const FieldManager = "headgate"
 // SourceRangesAnnotation is the older form of spec.loadBalancerSourceRanges.
 const SourceRangesAnnotation = corev1.AnnotationLoadBalancerSourceRangesKey
 
-// KubeVIPAddresses is only a preference, unlike the other annotations that request addresses. Releases up to 0.5 ignored it, so
-// enforcing it would move or unassign Services during an upgrade.
+// KubeVIPAddresses is only a preference, unlike the other annotations that request addresses. A Service may already have another address
+// than the one that it names, and enforcing it would move or unassign that Service.
 const KubeVIPAddresses = kubeVIPPrefix + "loadbalancerIPs"
 
 const (

@@ -27,9 +27,9 @@ var (
 	// chainAction matches the action that makes the next SecRule a part of this rule.
 	chainAction = lazyregexp.New(`["',]\s*chain\b`)
 
-	// engineOption matches the directives that configure the engine instead of defining a rule.
 	bodyLimitOption = lazyregexp.New(`(?i)^SecRequestBody(NoFiles)?Limit(Action)?$`)
-	engineOption    = lazyregexp.New(
+	// engineOption matches the directives that configure the engine instead of defining a rule.
+	engineOption = lazyregexp.New(
 		`^sec(audit|debug|status|request|response|pcre|tmp|data|upload|argument|unicode|collection|marker|ruleremove|ruleupdatetarget)`)
 )
 
