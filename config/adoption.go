@@ -72,7 +72,7 @@ func (v *checker) validateGateways(c *Config) {
 		}
 		// An address that the edge hosts do not have yet must come from a load balancer pool. That does not work in shadow mode: a pool
 		// address is served only once it is in the Gateway's status, and shadow mode writes no status.
-		mayUsePoolAddress := !g.Shadow && c.LoadBalancer.Enabled()
+		mayUsePoolAddress := !g.Shadow && c.LoadBalancer.HasPools()
 		for k, address := range g.Addresses {
 			addressKey := fmt.Sprintf("%s.addresses[%d]", key, k)
 			classHasAddress := func(class IngressClass) bool { return slices.Contains(class.Addresses, address) }
@@ -92,14 +92,6 @@ func (v *checker) validateGateways(c *Config) {
 			}
 		}
 	}
-}
-
-// Publishes reports whether an address is in publish.addresses, the addresses that headgate writes into the status of Ingresses.
-func (c Config) Publishes(a netip.Addr) bool {
-	return slices.ContainsFunc(c.Publish.Addresses, func(text string) bool {
-		published, err := netip.ParseAddr(text)
-		return err == nil && published == a
-	})
 }
 
 // ExposesIngresses reports whether clients can also reach the Ingresses at an address of the Gateway, although the status of the Ingresses

@@ -47,6 +47,7 @@ func (c Config) Reloaded(next Config) Config {
 			fieldByKey(&c, k.Name).Set(fieldByKey(&next, k.Name))
 		}
 	}
+	c.MembersLackKey = next.MembersLackKey
 	// These two lists record which keys the file sets. They are not keys themselves, so the loop has not copied them.
 	c.ExplicitDefaults = next.ExplicitDefaults
 	if next.Written != nil {

@@ -221,6 +221,9 @@ type Config struct {
 	// different effect than leaving them out. See explicit.go.
 	ExplicitDefaults []string `mapstructure:"-"`
 
+	// MembersLackKey is set if Load has found gossip.members, but neither a VIP nor gossip.keyFile. The host then runs alone.
+	MembersLackKey bool `mapstructure:"-" json:"-" yaml:"-"`
+
 	// OfClass maps the name of each Ingress class that has its own ConfigMap to the resulting configuration. Only the keys that may
 	// differ per class (PerClass) are used from it. It is filled when the ConfigMaps are read, not by Load.
 	OfClass map[string]*Config `mapstructure:"-" json:"-" yaml:"-"`
@@ -258,23 +261,6 @@ type HSTS struct {
 
 	// Add preload to the header.
 	Preload bool `mapstructure:"preload"`
-}
-
-// Publish holds the addresses and ports at which clients reach the gateway.
-type Publish struct {
-	// Addresses that headgate writes to status.loadBalancer of every Ingress that it serves.
-	Addresses []string `mapstructure:"addresses" values:"list of IP addresses or DNS names" example:"[192.0.2.10, edge.example.com]" show:"plain" perHost:"true"`
-
-	// Remove the addresses from the status when the daemon stops. Off by default, so that a restart does not make DNS flap.
-	ClearOnStop bool `mapstructure:"clearOnStop"`
-
-	// Port that clients use for http, if something in front forwards it to another port of a listener; 0 means the port of the listener.
-	// Pods get it as X-Forwarded-Port.
-	HTTPPort int `mapstructure:"httpPort" range:"0–65535" example:"80"`
-
-	// Port that clients use for https. It appears in redirects, unless it is 443, and in X-Forwarded-Port. If a listener has this port,
-	// each listener reports its own.
-	HTTPSPort int `mapstructure:"httpsPort" default:"443" range:"1–65535"`
 }
 
 // Status configures the writing of object status and Events to the cluster. The edge hosts elect one writer through a Kubernetes Lease.

@@ -24,5 +24,3 @@ func (c Config) GroupWideValues() map[string]string {
 	}
 	return values
 }
-
-func (c Config) InGroup() bool { return c.UsesVIPs() && len(c.Gossip.Peers) > 0 }

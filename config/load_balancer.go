@@ -19,12 +19,16 @@ type LoadBalancer struct {
 	// unless it is in a pool.
 	WithoutClass bool `mapstructure:"withoutClass"`
 
+	// Serve Services of type LoadBalancer [on the hosts' own addresses](../applications/load-balancer-services.md#use-the-hosts-own-addresses),
+	// unless they ask for a pool or an address, or may be private. Whoever may create a Service can then open a port to the clients.
+	OnHosts bool `mapstructure:"onHosts"`
+
 	// Preserve the client IP for Services with externalTrafficPolicy: Local. The nodes must be on the same link as all edge hosts. Use the
 	// same value on all hosts. `headgate init` turns it on.
 	DirectReturn bool `mapstructure:"directReturn"`
 
-	// Address pools for Services of type LoadBalancer, as CIDRs or ranges. Use the same pools on all hosts. Without a pool, no such
-	// Service is served. To stop serving Services that already have an address, set [] explicitly. Optional fields are interface,
+	// Address pools for Services of type LoadBalancer, as CIDRs or ranges. Use the same pools on all hosts. Without a pool or
+	// onHosts, no such Service is served. To stop serving Services that already have an address, set [] explicitly. Optional fields are interface,
 	// autoAssign, avoidBuggyIPs, priority, namespaces, namespaceSelectors and serviceSelectors. When you first use namespaceSelectors,
 	// restart the daemon. With minimal roles, run headgate bootstrap with this file then, and when you add the first pool.
 	Pools []Pool `mapstructure:"pools" values:"list of {name, addresses, …}" example:"[{name: lan, addresses: [192.0.2.20-192.0.2.29]}]" show:"plain"` // nil if the key is not written
@@ -54,7 +58,10 @@ type Pool struct {
 	ServiceSelectors   []string `mapstructure:"serviceSelectors" yaml:"serviceSelectors,flow,omitempty" json:"ServiceSelectors"`
 }
 
-func (l LoadBalancer) Enabled() bool { return len(l.Pools) > 0 || l.MetalLBNamespace != "" }
+func (l LoadBalancer) HasPools() bool { return len(l.Pools) > 0 || l.MetalLBNamespace != "" }
+
+// Enabled reports whether Services of type LoadBalancer are served at all.
+func (l LoadBalancer) Enabled() bool { return l.HasPools() || l.OnHosts }
 
 func (l LoadBalancer) features() []snapshot.Feature {
 	switch {
@@ -90,6 +97,9 @@ func (v *checker) validateLoadBalancer(c *Config) {
 		if len(c.Namespaces) > 0 && !slices.Contains(c.Namespaces, name) {
 			v.fail("loadBalancer.metallbNamespace", "namespace %s is not read: add it to namespaces", name)
 		}
+	}
+	if lb.OnHosts && len(c.Publish.IPs()) == 0 {
+		v.fail("loadBalancer.onHosts", "no IP address is published: write the hosts' public addresses into publish.addresses or publish.hosts")
 	}
 	for i, port := range c.ReservedPorts {
 		requireInRange(v, fmt.Sprintf("reservedPorts[%d]", i), port, 1, 65535)

@@ -39,7 +39,7 @@ type Reach struct {
 	ProbeInterval Duration `mapstructure:"probeInterval" default:"10s" range:"100ms–10m" change:"restart"`
 
 	// Timeout for one attempt to connect to a pod or NodePort, after which the proxy tries again. After 8 such timeouts,
-	// upstreams.connectTimeout applies. Raise it if a round trip to the nodes takes more than 100 ms.
+	// upstreams.connectTimeout applies. It is four times as long for nodes whose round trip takes more than 10 ms.
 	ConnectTimeout Duration `mapstructure:"connectTimeout" default:"500ms" range:"10ms–1m"`
 
 	// How long a route stays after the last endpoint behind it has left its Service, so that running requests can end.

@@ -85,7 +85,7 @@ func validate(c *Config) []*FieldError {
 	v.validateRouteSettings(c)
 	v.validateHTTPSettings(c)
 	v.validateGlobalAuth(c)
-	v.validatePublishedAddresses("publish.addresses", c.Publish.Addresses)
+	v.validatePublish(c.Publish)
 	v.validateUpstreams(&c.Upstreams)
 	v.validateStatus(&c.Status)
 	addDNSPort(c.DNS.Servers)
@@ -248,19 +248,6 @@ func (v *checker) validateRouteSettings(c *Config) {
 	requireInRange(v, "clientBodyTimeout", c.ClientBodyTimeout, Duration(time.Second), Duration(time.Hour))
 	if time.Duration(c.ClientBodyTimeout)%time.Second != 0 {
 		v.fail("clientBodyTimeout", "%s is not in whole seconds: write one such as 60s", c.ClientBodyTimeout)
-	}
-}
-
-func (v *checker) validatePublishedAddresses(listKey string, addresses []string) {
-	for i, a := range addresses {
-		key := fmt.Sprintf("%s[%d]", listKey, i)
-		if addr, err := netip.ParseAddr(a); err == nil {
-			if addr.Zone() != "" || addr.IsUnspecified() {
-				v.fail(key, "%q is not an address that clients can reach: write the address that clients connect to", a)
-			}
-			continue
-		}
-		v.requireMatch(key, a, dnsName, "an IP address or a DNS name in lower case, without a port: write one such as 192.0.2.10")
 	}
 }
 

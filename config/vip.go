@@ -14,9 +14,9 @@ import (
 	"headgate/internal/lazyregexp"
 )
 
-// Gossip is the "gossip" section of headgate.yaml. It defines the group of edge hosts that share VIPs.
+// Gossip is the "gossip" section of headgate.yaml. It defines the group of edge hosts, which share certificates, limits and any VIPs.
 type Gossip struct {
-	// Name of the group of hosts that share VIPs; the same on all edge hosts. Hosts of another group are refused.
+	// Name of the group of hosts; the same on all edge hosts. Hosts of another group are refused.
 	// The former name of this key, gossip.cluster, still works.
 	Cluster string `mapstructure:"group" default:"headgate" values:"name" change:"restart of headgate-vip" show:"plain"`
 
@@ -75,7 +75,7 @@ type VIP struct {
 	// Address for heartbeats of the other hosts, TCP and UDP. With 0.0.0.0 or [::], the address that gossip announces is used.
 	Listen netip.AddrPort `mapstructure:"listen" default:"0.0.0.0:7947" values:"address:port" change:"restart of headgate-vip" show:"plain" perHost:"true"`
 
-	// Time between two heartbeats. 0s: 50ms under a real-time scheduler, else 100ms.
+	// Time between two heartbeats. 0s: 50ms under a real-time scheduler, else 100ms, and 1s in a group without VIPs and pools.
 	Heartbeat Duration `mapstructure:"heartbeat" values:"0s, or 10ms–10s" change:"restart of headgate-vip"`
 
 	// Number of missed heartbeats after which a host counts as silent.
@@ -90,7 +90,8 @@ type VIP struct {
 	Realtime bool `mapstructure:"realtime" default:"true" change:"restart of headgate-vip" perHost:"true"`
 
 	// How long the proxy may be unresponsive before it counts as hung and the VIPs fail over. A pause that is 25ms shorter than this is
-	// always tolerated. The timeout is ten times as long while the nginx workers get no CPU time.
+	// always tolerated. The timeout is ten times as long while the nginx workers get no CPU time. Without VIPs and pools, it is at
+	// least 1s.
 	ProxyTimeout Duration `mapstructure:"proxyTimeout" default:"100ms" range:"20ms–10s" change:"restart of headgate-vip"`
 
 	// Move this host's VIPs to a host with a better [health grade](../operations/failover.md#health-grades), for example because its
@@ -102,7 +103,8 @@ type VIP struct {
 	KeepFlows Duration `mapstructure:"keepFlows" default:"300s" range:"0s–24h" change:"restart of headgate-vip"`
 
 	// Port on which the hosts replicate the connection state of TCP and UDP services (over TCP) and, with BGP, tunnel packets to each
-	// other (over UDP). Use the same port on all hosts. 0 turns both off, so a failover breaks some connections.
+	// other (over UDP). Use the same port on all hosts. 0 turns both off, so a failover breaks some connections. A group without VIPs and
+	// pools does not use it.
 	FlowPort int `mapstructure:"flowPort" default:"7948" range:"0–65535" change:"restart of headgate-vip"`
 
 	// Source IP that pods see on connections that the kernel forwards. With `vip`, it is the address that the client connected to:
@@ -448,8 +450,6 @@ func (v *checker) validateVIPAddresses(list []string, addressKey func(int) strin
 		keyByAddress[prefix.Addr()] = addressKey(j)
 	}
 }
-
-func (c Config) UsesVIPs() bool { return len(c.VIP.All()) > 0 || c.LoadBalancer.Enabled() }
 
 func (g Gossip) CountOtherMembers(ownName string) int {
 	own := map[string]bool{ownName: true}

@@ -58,6 +58,7 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 		b.log.Warn("addresses of this host not read: those known before are refused as endpoints", "err", err)
 	} else {
 		b.ForbidBackendAddresses(own, b.apiServers(), b.edge.addresses(time.Now()))
+		b.UseLocalAddresses(assemble.LocalAddresses(&b.options, own))
 	}
 	if b.kernel != nil {
 		b.UseDirectVerdicts(b.kernel.Verdicts())

@@ -30,6 +30,7 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 		return diff.DaemonState{}, err
 	}
 	options.APIServers = sy.apiServers()
+	options.OnHosts.Local = assemble.LocalAddresses(&options, options.OwnAddresses)
 	loopStatus := sy.loop.Status()
 	inNginx := &loopState.Applied
 	response := diff.Applied{

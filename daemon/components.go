@@ -11,6 +11,7 @@ import (
 	"headgate/component/groupsync"
 	"headgate/component/plugins"
 	"headgate/component/proxyupdate"
+	"headgate/component/publish"
 	"headgate/component/quarantine"
 	"headgate/component/remotemetrics"
 	"headgate/component/resources"
@@ -59,6 +60,7 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 			quarantineGuard.Component(),
 			groupComponent,
 			servedStateComponent,
+			publish.Component(host, inputs.source.setHosts),
 			resources.Component(host),
 			proxyupdate.Component(host),
 			controlPlaneCredentials(host),

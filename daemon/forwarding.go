@@ -24,7 +24,7 @@ func (dp loopKernel) Changed() <-chan struct{} { return dp.kernel.Changed() }
 
 // Without pools, the kernel has no address of a Gateway, and the VIP process need not run.
 func (dp loopKernel) IsCurrent() bool {
-	return dp.kernel.HasApplied() || !dp.env.active.Load().config.LoadBalancer.Enabled()
+	return dp.kernel.HasApplied() || !dp.env.active.Load().config.LoadBalancer.HasPools()
 }
 
 // Apply sends the TCP and UDP forwarding rules of a build to the kernel. It runs before nginx is updated. So client IP

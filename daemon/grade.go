@@ -53,7 +53,7 @@ func (rp *reporter) displayedGrade(s admin.Status, vipAssessment grade.Assessmen
 		assessment = assessment.With(grade.ProxyDown, "")
 	}
 	vipProcessFails := s.VIPProcess != nil && s.VIPProcess.Error != ""
-	if vipProcessFails && rp.env.active.Load().config.UsesVIPs() { // That matters only if this host can have VIPs.
+	if vipProcessFails && rp.env.active.Load().config.NeedsSpeaker() { // That matters only with VIPs or in a group.
 		assessment = assessment.With(grade.NoHeartbeats, "its VIP process does not answer")
 	}
 	return assessment

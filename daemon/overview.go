@@ -103,10 +103,10 @@ func (dp *dataPlane) groupStatus(ctx context.Context) overview.Group {
 	c := dp.env.active.Load().config
 	status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c))
 	switch {
-	case !c.UsesVIPs(): // Without VIPs, it does not matter whether the process responds.
+	case !c.NeedsSpeaker(): // Without VIPs or a group, it does not matter whether the process responds.
 		err = nil
-	case status.StartedWithoutVIPs(c):
-		err = errors.New("the VIP process was started before VIPs were configured")
+	case status.NeedsRestartFor(c):
+		err = errors.New("the VIP process was started before VIPs or members were configured")
 	}
 	return overview.Group{Status: status, Err: err}
 }

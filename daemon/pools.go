@@ -31,12 +31,12 @@ func (rl *reloader) addRestartForPools(next config.Config, report *admin.Reconfi
 // A VIP process that was started without addresses only manages IP routes, so the first pool makes it reinitialize itself. The result lists
 // those of pendingKeys that still need a restart.
 func enablePoolsInVIPProcess(ctx context.Context, c config.Config, pendingKeys []string) []string {
-	if !c.LoadBalancer.Enabled() {
+	if !c.LoadBalancer.HasPools() {
 		return pendingKeys
 	}
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
-	if status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c)); err == nil && !status.RoutesOnly {
+	if status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c)); err == nil && status.ManagesVIPs() {
 		return pendingKeys
 	}
 	if _, err := vipclient.Command(ctx, vipclient.PathsOf(c), "start-over", vipclient.Order{}); err != nil {

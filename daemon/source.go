@@ -45,6 +45,8 @@ type source struct {
 	// afterReconcile is called after each successful pass of the reconcile loop, with the statuses to write. It does not block.
 	afterReconcile        func(kubestatus.Desired)
 	setPublishedAddresses func(config.Publish) error
+	// setHosts makes the statuses follow the hosts. It is nil if no status is written.
+	setHosts func(kubestatus.Hosts)
 	// setControllers changes the controller names whose GatewayClasses are watched. It is nil unless the source is a cluster.
 	setControllers func([]string)
 	// setAdoption changes which objects of other controllers are watched, as during a migration. It is nil unless the source is a cluster.
@@ -177,7 +179,7 @@ func newClusterSource(c config.Config, version string, programmedChecker *progra
 	}
 	writer, err = kubestatus.New(kubestatus.Config{
 		Observed: watcher.Observed, Programmed: programmedChecker.Query,
-		Client: watcher.Client, Addresses: c.Publish.Addresses, ClearOnStop: c.Publish.ClearOnStop,
+		Client: watcher.Client, Addresses: c.Publish.All(), HostAddresses: addressesOfHosts(c.Publish), ClearOnStop: c.Publish.ClearOnStop,
 		ClassAddresses: routing.PublishedByClass(c),
 		LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName, Logger: log.With("component", "kubestatus"),
 	})
@@ -188,10 +190,18 @@ func newClusterSource(c config.Config, version string, programmedChecker *progra
 	s.runStatusWriter = writer.Run
 	s.statusConflicts = writer.Conflicts
 	s.reportTraffic = writer.ReportTraffic
+	s.setHosts = writer.SetHosts
 	s.setPublishedAddresses = func(p config.Publish) error {
-		return writer.Publish(kubestatus.Publishing{Addresses: p.Addresses, ClearOnStop: p.ClearOnStop})
+		return writer.Publish(kubestatus.Publishing{Addresses: p.All(), HostAddresses: addressesOfHosts(p), ClearOnStop: p.ClearOnStop})
 	}
 	return s, nil
+}
+
+func addressesOfHosts(p config.Publish) (addresses []string) {
+	for _, entry := range p.HostAddresses() {
+		addresses = append(addresses, entry.Address)
+	}
+	return addresses
 }
 
 func writePermissions(c config.Config) (permissions []kubewatch.Permission) {

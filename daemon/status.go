@@ -157,7 +157,7 @@ func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Su
 	}
 	// The VIP process has not responded. That is only an error if the host needs the process: for VIPs, for ports that the kernel forwards, or
 	// for IP routes to the pods. An unreachable node counts too, because it may lack an IP route that the VIP process should have added.
-	hasWork := c.UsesVIPs() || dp.kernel.Needed() || reachability.Routes > 0 || reachability.MissingRoutes > 0
+	hasWork := c.NeedsSpeaker() || dp.kernel.Needed() || reachability.Routes > 0 || reachability.MissingRoutes > 0
 	hasUnreachableNodes := reachability.Ways[reach.WayNone] > 0
 	if hasWork || hasUnreachableNodes {
 		return &admin.Process{Error: describeNoResponse(err), OnlyRoutesAreMissing: !hasWork}, grade.Assessment{}, nil

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -78,7 +79,10 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 	slowBuilds := rp.syncer.buildTimer.Conditions(now)
 	var unpublished health.List
 	if hasBuild {
-		unpublished = symptoms.UnpublishedAddress(rp.env.active.Load().config, loopStatus.Result, loopStatus.Objects)
+		active := rp.env.active.Load()
+		guess := func() []netip.Addr { return rp.syncer.hostAddresses(active) }
+		unpublished = slices.Concat(symptoms.UnpublishedAddress(active.config, loopStatus.Result, loopStatus.Objects),
+			symptoms.UnlikelyGatewayAddress(active.config, loopStatus.Result, guess, rp.inputs.reachability.Host()))
 	}
 	return slices.Concat(lossConditions, s.failingRoutes, s.unreadyServices.Conditions(now), s.manyRetries, slowBuilds, unpublished)
 }

@@ -160,6 +160,7 @@ func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *
 		FreedAddresses:        lastGood.ReleasedAddresses,
 		Classes:               pass.Result.ListedClasses,
 		AddressAllocations:    pass.Result.Leases,
+		ServicesOnHosts:       pass.Result.ServicesOnHosts,
 		DirectReturnAddresses: pass.Result.DirectReturn.Addresses,
 		Gateways:              gateways,
 		Policies:              pass.Result.Policies,

@@ -32,6 +32,9 @@ func (s Status) deriveConditions() (list health.List) {
 		list = append(list, s.Services.Conditions...)
 	}
 	list.AddEach(health.VIPConfigNotInUse, s.ConfigFaults)
+	if s.IgnoredMembers != "" {
+		list.Add(health.MembersIgnored, "%s", s.IgnoredMembers)
+	}
 	list.AddEach(health.BGPSessionFailing, bgpconfig.Status{Sessions: s.BGP}.Problems())
 	return list
 }
@@ -78,8 +81,11 @@ func (s Status) poorHealthCondition() health.Condition {
 	if assessment.Has(grade.NodesUnreachable) {
 		command = "headgate reach"
 	}
-	condition := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s", assessment.Grade, s.DegradedReason)
-	return condition.WithRemedy(command)
+	consequence := ", and gives way to healthier hosts"
+	if s.WithoutVIPs {
+		consequence = ""
+	}
+	return health.New(health.HostGivesWay, "this host is %s%s: %s", assessment.Grade, consequence, s.DegradedReason).WithRemedy(command)
 }
 
 func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
@@ -131,7 +137,7 @@ func (s Status) memberConditions() (list health.List) {
 	}
 	// If no member could take over, the VIP process gives its addresses a long lifetime in the kernel, so that they survive its death.
 	// The long lifetime is therefore the sign of a missing standby.
-	lacksStandby := s.HasLongLifetime
+	lacksStandby := s.HasLongLifetime && !s.WithoutVIPs
 	if lacksStandby && len(s.Members) > 0 { // A single host never has a standby, so that is no fault.
 		list.Add(health.NoStandby, "no other host could take over")
 	}

@@ -10,9 +10,9 @@ import (
 
 // HostConditions includes temporary states that `headgate status --wait` must wait out, such as a VIP that is not announced yet.
 func (s Status) HostConditions(c config.Config) (list health.List) {
-	if s.StartedWithoutVIPs(c) {
+	if s.NeedsRestartFor(c) {
 		list.Add(health.VIPRestartNeeded,
-			"the VIP process was started before VIPs or pools were configured: run `systemctl restart headgate-vip`")
+			"the VIP process was started before VIPs, pools or members were configured: run `systemctl restart headgate-vip`")
 		list.AddEach(health.VIPConfigNotInUse, s.ConfigFaults)
 		return list
 	}

@@ -53,8 +53,12 @@ type Status struct {
 	ChangedKeys []string `json:"changedKeys,omitempty"`
 	// ConfigFaults describes the parts of the last valid configuration that the process does not use.
 	ConfigFaults []string `json:"configFaults,omitempty"`
-	// RoutesOnly is true if no VIP was configured when the process started, so that it only manages the routes to pods.
+	// RoutesOnly is true if the process was started without VIPs and without a group, so that it only manages the routes to pods.
 	RoutesOnly bool `json:"routesOnly,omitempty"`
+	// WithoutVIPs is true if the process was started without VIPs and pools, whether or not it is in a group.
+	WithoutVIPs bool `json:"withoutVIPs,omitempty"`
+	// IgnoredMembers says why a missing or unusable key keeps a host without VIPs out of its group.
+	IgnoredMembers string `json:"ignoredMembers,omitempty"`
 }
 
 // Flow describes a VIP whose old connections are still being served after a move. The new owner forwards their packets (role
@@ -123,4 +127,10 @@ type Services struct {
 	OffLink string `json:"offLink,omitempty"`
 }
 
-func (s Status) StartedWithoutVIPs(c config.Config) bool { return s.RoutesOnly && c.UsesVIPs() }
+// ManagesVIPs reports whether the process can take the addresses of a pool.
+func (s Status) ManagesVIPs() bool { return !s.RoutesOnly && !s.WithoutVIPs }
+
+// NeedsRestartFor reports whether the process was started before the configuration's VIPs, pools or members were written.
+func (s Status) NeedsRestartFor(c config.Config) bool {
+	return c.UsesVIPs() && !s.ManagesVIPs() || c.InGroup() && s.RoutesOnly && s.IgnoredMembers == ""
+}

@@ -144,9 +144,9 @@ func New(c Config) *Services {
 	s.blocked.Store(new(blockedServices))
 	s.counters.Store(new(counters))
 	// Replicate conntrack entries to the other hosts, so that connections survive a failover.
-	if port := c.Settings.VIP.FlowPort; c.Group != nil && port != 0 {
+	if port := c.Settings.FlowPort(); c.Group != nil && port != 0 {
 		s.Replicator = conntracksync.New(conntracksync.Config{
-			Listen: netip.AddrPortFrom(c.Group.OwnAddress, uint16(port)), Edge: s,
+			Listen: netip.AddrPortFrom(c.Group.OwnAddress, port), Edge: s,
 			Log:        c.Log.With("component", "flowsync"),
 			Host:       c.Host,
 			IsRouted:   s.isRouted,

@@ -31,9 +31,9 @@ type (
 
 func (p *Process) commandHandler(execute command, preconditions ...precondition) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if p.speaker == nil { // Only a process with VIPs has a speaker, the state machine that moves them.
+		if p.speaker == nil { // Only a process with VIPs or a group has a speaker, the state machine that moves them.
 			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{
-				Error: "the VIP process was started without a VIP: configure one, then restart headgate-vip",
+				Error: "the VIP process was started without a VIP or a group: configure one, then restart headgate-vip",
 			})
 			return
 		}
@@ -152,6 +152,9 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 	if owned := ownedVIPs(p.status()); len(owned) > 0 {
 		return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")) + notes, nil
 	}
+	if !p.config.UsesVIPs() {
+		return "this host is marked as drained", nil
+	}
 	return "drained: this host owns no VIP" + notes, nil
 }
 
@@ -213,6 +216,9 @@ func (p *Process) undrain(ctx context.Context, _ vipclient.Order) (string, error
 	}
 	if err := p.speaker.Undrain(ctx); err != nil {
 		return "", err
+	}
+	if !p.config.UsesVIPs() {
+		return "undrained: this host is back in service", nil
 	}
 	return "undrained: this host takes VIPs again", nil
 }

@@ -15,7 +15,7 @@ import (
 var ErrStartOver = errors.New("start over")
 
 func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
-	alreadyManagesVIPs := p.speaker != nil
+	alreadyManagesVIPs := p.config.UsesVIPs()
 	newConfig, err := p.Reread()
 	if alreadyManagesVIPs || err != nil || !newConfig.UsesVIPs() {
 		socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process already manages VIPs, or its configuration has none"})

@@ -38,7 +38,8 @@ func openMembers(c config.Config, host string, secrets []gossip.Secret, log *slo
 	var err error
 	m.gossip, err = gossip.New(gossip.Config{
 		Cluster: c.Gossip.Cluster, Host: host, Bind: c.Gossip.Listen, Peers: c.Gossip.Peers, Secrets: secrets, Keyring: paths.Keyring,
-		MTU: c.Gossip.MTU, JoinInterval: time.Second, OnKeys: m.keys.setSecrets, Log: log.With("component", "gossip"),
+		MTU: c.Gossip.MTU, JoinInterval: time.Second, SpansWAN: !c.UsesVIPs(),
+		OnKeys: m.keys.setSecrets, Log: log.With("component", "gossip"),
 	})
 	if err != nil {
 		return nil, err
@@ -65,7 +66,7 @@ func (m *members) openHeartbeats(c config.Config, host string, log *slog.Logger)
 	}
 	m.detector, err = heartbeat.New(heartbeat.Config{
 		Host: host, Keys: m.keys.forLabel(heartbeatLabel), Listen: listen, Interfaces: requiredLinks,
-		Interval: time.Duration(c.VIP.Heartbeat), Misses: c.VIP.Misses, Log: log.With("component", "detect"),
+		Interval: c.HeartbeatInterval(), Misses: c.VIP.Misses, Log: log.With("component", "detect"),
 	})
 	if err != nil {
 		return err

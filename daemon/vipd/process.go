@@ -3,7 +3,7 @@
 // gossip and the local nginx. The process serves the socket that api/vipclient calls, and works without the daemon and without the cluster.
 //
 // Because the process has CAP_NET_ADMIN, it also manages the IP routes to pods and the kernel's rules for TCP and UDP services.
-// On a host without VIPs, that is all it does.
+// On a host without VIPs and without a group, that is all it does.
 package vipd
 
 import (
@@ -23,6 +23,7 @@ import (
 	"headgate/api/vipclient"
 	"headgate/config"
 	"headgate/daemon/forwarder"
+	"headgate/group/gossip"
 	"headgate/internal/realtime"
 	"headgate/internal/shutdown"
 	"headgate/internal/socket"
@@ -50,13 +51,14 @@ type Process struct {
 	log     *slog.Logger
 	paths   vipclient.Paths
 
+	ignoredMembers     string // why this host runs alone although it has gossip.members, or ""
 	scheduler          string // such as "SCHED_RR 10", for the status
 	socket             *socket.Socket
 	routes             *noderoutes.Reconciler
 	services           *forwarder.Services
 	firstVIPConfigured chan struct{} // signals that a host without VIPs has been given some; capacity 1
 
-	// The remaining parts exist only on a host with VIPs. The speaker is created last, so the others exist if it does.
+	// The remaining parts exist only on a host with VIPs or in a group. The speaker is created last, so the others exist if it does.
 	speaker          *speaker.Speaker
 	kernel           *kernel
 	wire             *wire
@@ -82,7 +84,7 @@ var ErrNoVIP = errors.New(
 // If the process should have real-time priority, call realtime.Enable first, because the heartbeat defaults depend on it.
 func New(ctx context.Context, c config.Config, version string, log *slog.Logger) (*Process, error) {
 	host, err := c.Gossip.Name()
-	if err != nil && c.UsesVIPs() {
+	if err != nil && c.NeedsSpeaker() {
 		return nil, err
 	}
 	realtime.Throttle()
@@ -106,7 +108,11 @@ func (p *Process) open(ctx context.Context) error {
 	if err := p.openRoutes(); err != nil {
 		return err
 	}
-	if !p.config.UsesVIPs() {
+	secrets, err := p.secretsOfGroup()
+	if err != nil {
+		return err
+	}
+	if !p.config.NeedsSpeaker() {
 		p.log.Info("no VIP is configured: this process only keeps the routes to pods")
 		p.openServices(ctx)
 		return nil
@@ -131,7 +137,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
 	p.drainer = newDrainer(p.config, p.host, p.paths.FormerVIPs, p.log.With("component", "flows"))
 	p.openFloatingIPs()
-	if err := p.openMembers(); err != nil { //nolint:contextcheck // this only opens ports, and needs no context
+	if err := p.openMembers(secrets); err != nil { //nolint:contextcheck // this only opens ports, and needs no context
 		return err
 	}
 	p.transitionCounts = newTransitionCounts()
@@ -166,13 +172,9 @@ func (p *Process) applySysctls(interfaces []string) (faults []string) {
 	return faults
 }
 
-func (p *Process) openMembers() error {
-	if len(p.config.Gossip.Peers) == 0 {
+func (p *Process) openMembers(secrets []gossip.Secret) (err error) {
+	if !p.config.InGroup() {
 		return nil
-	}
-	secrets, err := p.configuredSecrets()
-	if err != nil {
-		return err
 	}
 	p.members, err = openMembers(p.config, p.host, secrets, p.log, localHost{
 		ownAddresses: p.ownAddresses, interfacesChanged: p.drainer.interfacesChanged, floating: p.floating,
@@ -230,7 +232,7 @@ func (p *Process) openSpeaker() error {
 }
 
 func (p *Process) speakerTiming() speaker.Timing {
-	timing := speaker.Timing{ProxyDetection: time.Duration(p.config.VIP.ProxyTimeout)}
+	timing := speaker.Timing{ProxyDetection: p.config.ProxyTimeout()}
 	if p.members != nil {
 		timing.Detection = p.members.detector.Timeout()
 	}
@@ -291,8 +293,11 @@ func (p *Process) Run(ctx context.Context) error {
 	socketCtx, stopSocket := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopSocket()
 	parts := []func(context.Context) error{p.routes.Run, p.services.Run}
+	if !p.config.UsesVIPs() {
+		parts = append(parts, p.awaitStartOver)
+	}
 	if p.speaker == nil {
-		shutdown.StartStage(speakerCtx, g, stopParts, p.notifySystemdOfRoutes, p.awaitStartOver)
+		shutdown.StartStage(speakerCtx, g, stopParts, p.notifySystemdOfRoutes)
 	} else {
 		shutdown.StartStage(speakerCtx, g, stopParts, p.runSpeaker)
 		parts = append(parts,
@@ -310,6 +315,7 @@ func (p *Process) Run(ctx context.Context) error {
 	if p.members != nil {
 		p.members.gossip.HandleQueries(p.queryHandler(partsCtx))
 		parts = append(parts, p.members.tasks()...)
+		parts = append(parts, p.reportWithdrawal)
 	}
 	shutdown.StartStage(partsCtx, g, stopSocket, parts...)
 	shutdown.StartStage(socketCtx, g, func() {}, p.serveSocket, p.metrics.run, p.runGovernor)

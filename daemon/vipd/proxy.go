@@ -65,7 +65,7 @@ func newProxyCheck(c config.Config, log *slog.Logger) *proxyCheck {
 	client := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket, Timeout: requestTimeout, FailFastWhenFull: true})
 	p := &proxyCheck{
 		results: make(chan speaker.Health),
-		log:     log, fetchState: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), diagnose: diagnose,
+		log:     log, fetchState: client.State, close: client.Close, timeout: c.ProxyTimeout(), diagnose: diagnose,
 		every: tick.Every, veto: func() string { return "" },
 	}
 	if p.timeout >= 2*echoInterval { // A shorter timeout needs constant polling, because echoes are sent only every echoInterval.

@@ -43,7 +43,7 @@ type rehash struct {
 func (p *Process) openRehash() {
 	r := &rehash{process: p, wake: make(chan struct{}, 1)}
 	r.ringHosts.Store(&drain.Shares{p.host}) // At first, this host is alone in the ring, and has all ports.
-	if port := p.config.VIP.FlowPort; p.members != nil && port != 0 {
+	if port := p.config.FlowPort(); p.members != nil && port != 0 {
 		r.waitingToJoin.Store(!p.routers.isSingleHost) // If the configuration names no other host, there is no ring to join.
 		r.tunnel = drain.NewTunnel(drain.TunnelConfig{
 			Host: p.host, Listen: netip.AddrPortFrom(p.members.ownIP(), uint16(port)), OnRingChange: r.setRingHosts,

@@ -8,6 +8,27 @@ import (
 	"headgate/group/gossip"
 )
 
+// secretsOfGroup returns no secrets outside a group. A host without VIPs whose key is unusable runs alone, so that it keeps its routes
+// to pods and its TCP and UDP services.
+func (p *Process) secretsOfGroup() ([]gossip.Secret, error) {
+	if p.config.MembersLackKey {
+		p.ignoredMembers = p.config.DescribeIgnoredMembers()
+		p.log.Warn("this host runs alone", "why", p.ignoredMembers)
+	}
+	if !p.config.InGroup() {
+		return nil, nil
+	}
+	secrets, err := p.configuredSecrets()
+	if err != nil && !p.config.UsesVIPs() {
+		p.log.Warn("this host runs alone", "why", err)
+		p.ignoredMembers = fmt.Sprintf("gossip.members is ignored (%v): remove the members, or repair the key and "+
+			"run 'systemctl restart headgate-vip'", err)
+		p.config.MembersLackKey = true
+		return nil, nil
+	}
+	return secrets, err
+}
+
 // configuredSecrets reads the group's shared secrets from gossip.keyFile.
 //
 // If that file is unusable but an earlier run has stored a keyring, it returns no secrets and no error, and adds a fault to the status.

@@ -79,6 +79,8 @@ func (p *Process) groupStatus() vipclient.Status {
 		Heartbeats: []heartbeat.MemberStatus{}, RejectedSenders: []heartbeat.RejectedSender{}, Flows: []vipclient.Flow{},
 		Counts: []vipclient.Count{}, Degraded: []string{},
 	}
+	s.WithoutVIPs = !p.config.UsesVIPs()
+	s.IgnoredMembers = p.ignoredMembers
 	if p.speaker == nil {
 		s.RoutesOnly = true
 		s.Status = speaker.Status{

@@ -54,7 +54,7 @@ type StreamBinding uint8
 
 // The values of StreamBinding.
 const (
-	OnAllocated StreamBinding = iota // the addresses that the object gets from an address pool
+	OnAllocated StreamBinding = iota // the addresses that the object gets from an address pool, or those of the hosts
 	OnListeners                      // the addresses of the proxy's listeners; used for the ports in a ConfigMap such as tcp-services
 	OnHTTPS                          // the proxy's HTTPS listeners, selected by SNI; used for the TLS passthrough of Ingresses
 	OnGateway                        // the addresses of a Gateway's listener
@@ -98,6 +98,8 @@ type Addresses struct {
 	// Families is never empty. With AnyFamily, an address of one of the families is enough.
 	Families  []snapshot.Family
 	AnyFamily bool
+	// Restriction is the field path of an annotation that may keep the object private, or "".
+	Restriction string
 	// Labels are the object's labels, which the selectors of pools match against.
 	Labels map[string]string
 	// Status holds the addresses in the object's current status, even if another controller wrote them.

@@ -40,6 +40,9 @@ func (b *Builder) ForbidBackendAddresses(own, apiServers, edge []netip.Addr) {
 	b.placement.RefuseAddresses(own, apiServers, edge)
 }
 
+// UseLocalAddresses updates Options.OnHosts.Local, which can change while the daemon runs.
+func (b *Builder) UseLocalAddresses(local []netip.Addr) { b.placement.UseLocalAddresses(local) }
+
 // DenyList returns the addresses that no request is sent to. The pointer changes only when the list does.
 func (b *Builder) DenyList() *reach.DenyList { return b.state.DeniedAddresses }
 

@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -24,6 +25,10 @@ type (
 	Check = upstream.Check
 	// DirectReturn says which ports use direct server return.
 	DirectReturn = l4.DirectReturn
+	// ServiceOnHosts is a LoadBalancer Service that uses the hosts' own addresses.
+	ServiceOnHosts = l4.ServiceOnHosts
+	// Port is a TCP or UDP port.
+	Port = l4.Port
 )
 
 // Result is the outcome of one build: the model to serve and the problems of objects. A build does no I/O, so the Result also lists
@@ -49,12 +54,17 @@ type Result struct {
 	Leases       []ipam.Lease
 	Pools        []ipam.Pool
 	DirectReturn DirectReturn
-	// RefusedPorts lists the ports that a listener needs but this host cannot open, with the reason given to Builder.RefusePorts.
+	// ServicesOnHosts lists the Services that use the hosts' own addresses instead of a lease, oldest first.
+	ServicesOnHosts []ServiceOnHosts
+	// RefusedPorts lists the ports that a listener or such a Service needs but this host cannot open, with the reason given to
+	// Builder.RefusePorts.
 	RefusedPorts map[netip.AddrPort]string
 	// ForwardedTCPPorts lists the ports of TCP listeners on the edge hosts' own addresses. If this host cannot use such a port, the daemon
 	// passes it to Builder.RefusePorts too.
 	ForwardedTCPPorts []netip.AddrPort
-	// UDPPorts lists the ports of UDP listeners on the edge hosts' own addresses.
+	// ServiceTCPPorts is the same for ServicesOnHosts. The daemon keeps checking them, because their statuses must follow.
+	ServiceTCPPorts []netip.AddrPort
+	// UDPPorts lists the ports of UDP listeners and Services on the edge hosts' own addresses.
 	UDPPorts []netip.AddrPort
 	// TakenUDP has the UDPPorts that other programs use, as reported to Builder.ReportTakenUDP.
 	TakenUDP map[netip.AddrPort]TakenPort
@@ -136,6 +146,11 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	statuses, secretsForStatuses, configMapsForStatuses := b.intake.Report(claim.Findings{
 		Problems: problems, Placements: gateways.Placements, Amended: gateways.Amended,
 	})
+	onHosts, refusedPorts := b.streams.OnHosts(), gateways.Refused
+	if len(onHosts.Refused) > 0 {
+		refusedPorts = maps.Clone(onHosts.Refused)
+		maps.Copy(refusedPorts, gateways.Refused)
+	}
 	return &Result{
 		Model:                   m,
 		Problems:                problems,
@@ -148,9 +163,11 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 		Leases:                  b.placement.Leases,
 		Pools:                   b.placement.MetalLB.Pools,
 		DirectReturn:            directReturn,
-		RefusedPorts:            gateways.Refused,
+		ServicesOnHosts:         onHosts.Services,
+		RefusedPorts:            refusedPorts,
 		ForwardedTCPPorts:       gateways.ForwardedTCP,
-		UDPPorts:                gateways.ForwardedUDP,
+		ServiceTCPPorts:         onHosts.TCP,
+		UDPPorts:                slices.Concat(gateways.ForwardedUDP, onHosts.UDP),
 		TakenUDP:                b.placement.TakenUDP,
 		StreamsWithoutEndpoints: streamsWithoutEndpoints,
 		ExternalNames:           b.upstreams.ExternalNames(),

@@ -41,6 +41,9 @@ func (c Config) ServesAtOnce(object *claim.Claim) bool {
 // Service that was added with `headgate apply` may request the address, because it may be the load balancer for the API servers.
 const APIServer = "the API server"
 
+// EdgeHost is the owner name under which Input.Reserved lists the hosts' own addresses.
+const EdgeHost = "an edge host"
+
 // Input holds everything that Allocate needs.
 type Input struct {
 	Config

@@ -255,6 +255,9 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 	// If one of headgate's objects already holds the address, the rules for sharing below decide, even if it also has an external owner.
 	isHeldByOurObject := len(a.holdersByAddress[address]) > 0
 	if owner != "" && !isHeldByOurObject && !balancesAPIServers {
+		if owner == EdgeHost && req.Gateway == nil {
+			return fmt.Errorf("%s belongs to %s; ask for another address, or for none if the administrator sets loadBalancer.onHosts", address, owner)
+		}
 		return fmt.Errorf("%s belongs to %s; ask for another address", address, owner)
 	}
 	if err := a.checkSharable(req, address); err != nil {

@@ -12,6 +12,15 @@ import (
 //
 // If the object's Namespace has not been loaded, its labels are unknown. A pool with namespace selectors is then assumed to match.
 func (in *Input) HasAutomaticPool(object *claim.Claim) bool {
+	return in.hasPoolFor(object, func(p *Pool) bool { return !p.Manual })
+}
+
+// HasRestrictedPool is like HasAutomaticPool, for the pools that select only some objects.
+func (in *Input) HasRestrictedPool(object *claim.Claim) bool {
+	return in.hasPoolFor(object, func(p *Pool) bool { return !p.Manual && p.isRestricted() })
+}
+
+func (in *Input) hasPoolFor(object *claim.Claim, counts func(*Pool) bool) bool {
 	// checkPoolAccess reads only namespaceLabels, so an otherwise empty allocator is enough.
 	a := &allocator{namespaceLabels: map[string]map[string]string{}}
 	index, labelsKnown := slices.BinarySearchFunc(in.Namespaces, snapshot.Key{Name: object.Meta.Namespace}, (*snapshot.Namespace).Compare)
@@ -19,7 +28,7 @@ func (in *Input) HasAutomaticPool(object *claim.Claim) bool {
 		a.namespaceLabels[object.Meta.Namespace] = in.Namespaces[index].Labels
 	}
 	return slices.ContainsFunc(in.Pools, func(p Pool) bool {
-		if p.Manual {
+		if !counts(&p) {
 			return false
 		}
 		if !labelsKnown && len(p.NamespaceSelectors) > 0 {

@@ -12,12 +12,14 @@ type globalSettings struct {
 	RedirectPort  uint16         `json:"redirectPort,omitzero" setting:"publish.httpsPort" default:"443" rank:"1"`
 	NoTLSRedirect []string       `json:"noTLSRedirect,omitzero" show:"plain" setting:"noTLSRedirectLocations" separator:" "`
 	LoginHosts    loginHostNames `json:"loginHosts,omitzero" show:"plain" setting:",inline"`
+	HealthPath    bool           `json:"healthPath,omitzero" setting:"publish.hosts,computed" default:"false"`
 	globalRules
 	DefaultCertificate model.CertificateID `json:"defaultCertificate,omitzero" show:"plain" setting:"defaultCertificate"`
 }
 
 func encodeSettings(s model.Settings, logins loginHostNames) []byte {
 	body := &globalSettings{NoTLSRedirect: s.NoTLSRedirectPrefixes, LoginHosts: logins, DefaultCertificate: s.DefaultCertificate}
+	body.HealthPath = s.HealthPath
 	if s.RedirectPort != 443 {
 		body.RedirectPort = s.RedirectPort
 	}

@@ -79,6 +79,8 @@ type Settings struct {
 	GuardLoosePaths bool `json:"GuardLoosePaths,omitempty"`
 	// GuardSameService does that only between rules for the same Service. It has no effect beside GuardLoosePaths.
 	GuardSameService bool `json:"GuardSameService,omitempty"`
+	// HealthPath makes the proxy answer /.headgate/health itself.
+	HealthPath bool `json:"HealthPath,omitempty"`
 	// DefaultCertificate is served for names without their own certificate. "" means a generated certificate.
 	DefaultCertificate CertificateID `json:"DefaultCertificate"`
 	Classes            Classes       `json:"Classes,omitempty"`

@@ -27,7 +27,7 @@ func (r Reason) defaultEffect() Effect {
 	case BackendNotFound, PortNotFound, InvalidBackend, InvalidExternalName, UnresolvedExternalName, AddressRefused, PodsUnreachable,
 		PodsBlocked, PodsSilent:
 		return NoBackend
-	case UnreadableInput, ClassNotFound, NoRules, InvalidHost, HostConflict, PathConflict, PortConflict, CanaryUnmatched,
+	case UnreadableInput, ClassNotFound, NoRules, InvalidHost, HostConflict, PathConflict, PortConflict, PortTaken, CanaryUnmatched,
 		UnusedAnnotation, TooManyPorts, AllocationFailed, InvalidPool, InvalidBGP, NoMatchingParent, StatusConflict,
 		// The remaining reasons are those of Gateway API's status conditions.
 		"NotAllowedByListeners", "NoMatchingListenerHostname", "NotAllowed", "TargetNotFound", "Conflicted":

@@ -208,6 +208,8 @@ const (
 	IPFamilyMismatch Reason = "IPFamilyMismatch"
 	// PortConflict: the port is already used by an older object, by the proxy, or by the edge host.
 	PortConflict Reason = "PortConflict"
+	// PortTaken: another program of this edge host listens on a port of a Service that uses the hosts' own addresses.
+	PortTaken Reason = "PortTaken"
 	// StreamNotServed: this edge host's TCP proxy (headgate-stream) is not running, or cannot listen on the port.
 	StreamNotServed Reason = "StreamNotServed"
 )

@@ -1,6 +1,9 @@
 package reach
 
-import "net/netip"
+import (
+	"net/netip"
+	"slices"
+)
 
 // Desired is the desired state of this host's kernel. The daemon sends it to the VIP process, which stores it on disk.
 type Desired struct {
@@ -72,15 +75,19 @@ const (
 type Host struct {
 	// Networks are the connected networks in which the host has an address that is not a VIP.
 	Networks []Network `json:"networks,omitempty"`
-	// Routes are the main table's routes that headgate did not add, except for default routes and the routes of connected networks.
+	// Routes are the routes that headgate did not add, except for default routes and the routes of connected networks.
 	Routes []ForeignRoute `json:"routes,omitempty"`
 	// DefaultRoutes are the default routes, the preferred one of each family first.
 	DefaultRoutes []ForeignRoute `json:"defaults,omitempty"`
 	// Addresses are the host's addresses, except for VIPs, loopback and link-local addresses.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
+	// Tunnels are the names of the interfaces without a link layer, such as those of WireGuard and Tailscale.
+	Tunnels []string `json:"tunnels,omitempty"`
 	// Resolvers are the host's name servers. A route to pods must not cover any of them.
 	Resolvers []netip.Addr `json:"resolvers,omitempty"`
 }
+
+func (h *Host) isTunnel(iface string) bool { return slices.Contains(h.Tunnels, iface) }
 
 // Network is a connected network.
 type Network struct {
@@ -103,6 +110,8 @@ type ForeignRoute struct {
 	// Protocol names the program or mechanism that added the route, as `ip route` does: "static", "bird", "dhcp", or a number.
 	Protocol string `json:"protocol,omitempty"`
 	Metric   int    `json:"metric,omitempty"`
+	// Table is 0 for the main table. The kernel consults any other table first, so its routes hide even more specific ones of headgate.
+	Table int `json:"table,omitempty"`
 	// Discards is set for blackhole, unreachable and prohibit routes.
 	Discards bool `json:"discards,omitempty"`
 }
@@ -126,6 +135,8 @@ type Probe struct {
 	// agree.
 	Up       bool      `json:"up"`
 	Attempts []Attempt `json:"attempts"`
+	// IsDistant is set if the last round trips were those of a WAN.
+	IsDistant bool `json:"distant,omitempty"`
 }
 
 // Attempt is one TCP connection of a probe.

@@ -91,7 +91,7 @@ func (p *Planner) assignDestinations(n *node) {
 	for _, d := range p.buildDestinations(n) {
 		f := familyOf(d.prefix.Addr())
 		hostHasExactRoute := d.hostRoute.connected || d.hostRoute.To == d.prefix
-		if hostHasExactRoute {
+		if hostHasExactRoute || d.hostRoute.Table != 0 {
 			unmanaged[f] = append(unmanaged[f], d)
 			continue
 		}
@@ -266,6 +266,8 @@ func (p *Planner) updateNode(n *node) {
 		next.NodePortStates[f] = p.updateNodePort(n, f, &next)
 		next.Addresses[f] = n.accessByFamily[f].address
 	}
+	probes := n.allProbes()
+	next.IsDistant = slices.ContainsFunc(probes[:], func(probe *probeState) bool { return probe.result.IsDistant })
 	if !next.equal(n.state) {
 		n.state = new(next)
 		n.state.Pods = slices.Clone(next.Pods)

@@ -190,7 +190,7 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 		Family:         path.family.String(),
 		Address:        access.address,
 		Neighbour:      p.input.Observed.Neighbours[access.onLinkAddress],
-		Why:            p.explainState(n, path) + n.probeHints(path),
+		Why:            p.explainState(n, path),
 		PodCIDRSource:  n.podCIDRSource,
 		Probes:         path.tcpProbe.result.Attempts,
 		NodePortProbes: n.nodePortProbes[path.family].result.Attempts,
@@ -227,6 +227,13 @@ func (n *node) probeHints(path *podPath) string {
 }
 
 func (p *Planner) explainState(n *node, path *podPath) string {
+	if cause := p.explainTunnelFault(n, path); cause != "" {
+		return cause
+	}
+	return p.explainOtherState(n, path) + n.probeHints(path)
+}
+
+func (p *Planner) explainOtherState(n *node, path *podPath) string {
 	switch {
 	case n.linkDown:
 		return "the link of this host to the node is down"
@@ -265,14 +272,25 @@ func (path *podPath) describeWay() string {
 	case path.way == WayDefault:
 		return "the default route"
 	case hostRoute.Via.IsValid():
-		return fmt.Sprintf("the existing route %s via %s (%s)", hostRoute.To, hostRoute.Via, hostRoute.Protocol)
+		return fmt.Sprintf("the existing route %s via %s%s (%s)", hostRoute.To, hostRoute.Via, hostRoute.tableSuffix(), hostRoute.Protocol)
 	default:
-		return fmt.Sprintf("the existing route %s dev %s", hostRoute.To, hostRoute.Interface)
+		return fmt.Sprintf("the existing route %s dev %s%s", hostRoute.To, hostRoute.Interface, hostRoute.tableSuffix())
 	}
+}
+
+func (r ForeignRoute) tableSuffix() string {
+	if r.Table == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" table %d", r.Table)
 }
 
 func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 	switch access := &n.accessByFamily[path.family]; {
+	case path.hostRoutesWorked && !path.usesManagedRoutes():
+		return "that route has worked before, so check the node and the network on the way"
+	case path.isUnmanaged && path.hostRoute().Table != 0:
+		return "that table comes before the main one, so no route of headgate can replace it: correct the route"
 	case path.isUnmanaged:
 		return "headgate never overrides a route to the same destination: correct or remove that to " + path.hostRoute().To.String()
 	case access.noRouteReason != "":

@@ -44,6 +44,8 @@ type NodeState struct {
 	JoinedLater bool `json:"later,omitempty"`
 	// RequiresProbe is set if another cluster has, or had, the same pod addresses. Pods are used only once they have answered a probe.
 	RequiresProbe bool `json:"unproven,omitempty"`
+	// IsDistant is set if the node is behind a WAN.
+	IsDistant bool `json:"distant,omitempty"`
 	// Pods has the state of each of the node's pod prefixes, the longest first. An endpoint outside all of them is used without a probe.
 	Pods []PrefixState `json:"pods,omitempty"`
 	// Addresses are the node's IP addresses, and NodePortStates says whether the NodePorts are reachable at each of them. Index 0 is IPv4, and
@@ -79,6 +81,7 @@ func (s *NodeState) equal(o *NodeState) bool {
 		s.Dead == o.Dead &&
 		s.AvoidNodePort == o.AvoidNodePort &&
 		s.Rejects == o.Rejects &&
+		s.IsDistant == o.IsDistant &&
 		s.Addresses == o.Addresses &&
 		s.JoinedLater == o.JoinedLater &&
 		s.RequiresProbe == o.RequiresProbe &&
@@ -97,6 +100,11 @@ func (s *NodeState) wayAndStateOf(a netip.Addr) (Way, State) {
 		}
 	}
 	return WayDirect, Up
+}
+
+// HasDistantPeer reports whether any of the peers is on a node behind a WAN.
+func (t *Table) HasDistantPeer(peers []Peer) bool {
+	return slices.ContainsFunc(peers, func(p Peer) bool { return t.Nodes[p.Node] != nil && t.Nodes[p.Node].IsDistant })
 }
 
 func (t *Table) equalExceptNodes(o *Table) bool {

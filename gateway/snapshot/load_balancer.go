@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -58,6 +59,8 @@ type LoadBalancer struct {
 	Labels           map[string]string `json:"Labels"`
 	Annotations      map[string]string `json:"Annotations"`
 	Status           AddressStatus     `json:"Status"`
+	// Restriction names an annotation by which another load balancer may keep the Service private, or is "".
+	Restriction string `json:"Restriction,omitempty"`
 	// HasExternalIPs only causes a warning. It stays out of the digest, which hosts of different releases compare.
 	HasExternalIPs bool `json:"-"`
 }
@@ -74,6 +77,9 @@ type AddressStatus struct {
 	HasHostname bool `json:"Named"`
 	// WrittenByHeadgate is set if headgate wrote the addresses.
 	WrittenByHeadgate bool `json:"Ours"`
+	// PortsOnHosts is the result of ListStatusPorts, if headgate wrote the status. It lists ports only with the hosts' own addresses, so
+	// this field tells them from the addresses of a pool.
+	PortsOnHosts string `json:"PortsOnHosts,omitempty"`
 	// Carried is set after the object has moved here from another cluster. Addresses then holds its addresses from the old cluster, which have
 	// not been written to its status in this cluster yet.
 	Carried bool `json:"Carried,omitempty"`
@@ -103,6 +109,7 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 		SourceRanges:     slices.Clone(in.Spec.LoadBalancerSourceRanges),
 		DualStack:        policy != "" && policy != corev1.IPFamilyPolicySingleStack,
 		RequireDualStack: policy == corev1.IPFamilyPolicyRequireDualStack,
+		Restriction:      firstRestriction(in.Annotations),
 		HasExternalIPs:   len(in.Spec.ExternalIPs) > 0,
 		Labels:           maps.Clone(in.Labels), Annotations: maps.Clone(in.Annotations),
 	}
@@ -124,7 +131,21 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	}
 	out.Status.WrittenByHeadgate = headgateWroteStatus(in.ManagedFields, "ingress") // the list status.loadBalancer.ingress
 	out.Status.OtherWriter = otherStatusWriter(in.ManagedFields)
+	if out.Status.WrittenByHeadgate {
+		out.Status.PortsOnHosts = ListStatusPorts(in.Status.LoadBalancer.Ingress)
+	}
 	return out
+}
+
+// ListStatusPorts returns the ports of a Service's status as comparable text, such as "192.0.2.10/53/UDP 192.0.2.10/53/TCP ".
+func ListStatusPorts(entries []corev1.LoadBalancerIngress) string {
+	var text strings.Builder
+	for _, entry := range entries {
+		for _, port := range entry.Ports {
+			fmt.Fprintf(&text, "%s/%d/%s ", entry.IP, port.Port, port.Protocol)
+		}
+	}
+	return text.String()
 }
 
 // otherStatusWriter looks at the whole status, and not only at the addresses. A controller that has only removed addresses owns no address

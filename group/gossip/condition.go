@@ -59,6 +59,13 @@ type conditionKey struct {
 	peer string
 }
 
+// udpProbesToConfirm is how many UDP probes must fail in a row, because single datagrams get lost on any WAN.
+const udpProbesToConfirm = 4
+
+func (c *trackedCondition) isConfirmed() bool {
+	return c.Kind != UDPBlocked || c.Count >= udpProbesToConfirm
+}
+
 type conditionTracker struct {
 	log *slog.Logger
 
@@ -80,24 +87,28 @@ func (c *conditionTracker) record(k Kind, peer, message string) {
 	now := time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.counts[k]++
 	key := conditionKey{k, peer}
 	tracked := c.active[key]
 	if tracked == nil {
 		if len(c.active) >= maxConditions {
+			c.counts[k]++
 			return
 		}
 		tracked = &trackedCondition{Condition: Condition{Kind: k, Peer: peer, Since: now}}
 		c.active[key] = tracked
 	}
+	tracked.Last = now
+	tracked.Count++
+	if !tracked.isConfirmed() {
+		return
+	}
+	c.counts[k]++
 	mayLog := tracked.lastLoggedAt.IsZero() || now.Sub(tracked.lastLoggedAt) >= conditionLogInterval
 	if mayLog && tracked.Message != message {
 		tracked.lastLoggedAt = now
 		c.log.Warn("gossip problem", "condition", string(k), "peer", peer, "message", message)
 	}
 	tracked.Message = message
-	tracked.Last = now
-	tracked.Count++
 }
 
 func (c *conditionTracker) clear(peer string, kinds ...Kind) {
@@ -120,8 +131,9 @@ func (c *conditionTracker) expire() {
 
 // The caller must hold c.mu.
 func (c *conditionTracker) drop(key conditionKey) {
-	if tracked := c.active[key]; tracked != nil {
-		delete(c.active, key)
+	tracked := c.active[key]
+	delete(c.active, key)
+	if tracked != nil && tracked.isConfirmed() {
 		c.log.Info("gossip problem resolved", "condition", string(key.kind), "peer", key.peer,
 			"took", time.Since(tracked.Since).Round(time.Millisecond))
 	}
@@ -133,6 +145,9 @@ func (c *conditionTracker) list() []Condition {
 	list := make([]Condition, 0, len(c.active))
 	now := time.Now()
 	for _, tracked := range c.active {
+		if !tracked.isConfirmed() {
+			continue
+		}
 		reported := tracked.Condition
 		// Recompute the times from the monotonic clock, so that they stay correct if the wall clock was set in the meantime.
 		age := now.Sub(tracked.Since)

@@ -53,6 +53,8 @@ type Config struct {
 	JoinInterval time.Duration
 	// MTU is the path MTU between the hosts, in bytes. It ranges from 1280 to 9216, and defaults to 1500. Lower it on overlay networks.
 	MTU int
+	// SpansWAN selects timers that tolerate lost packets and long round trips. A dead host then stays a member for about 12 s.
+	SpansWAN bool
 	// Lookup resolves the names of peers. It defaults to the system's resolver.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 	// Log may be nil, which turns logging off.
@@ -244,7 +246,7 @@ func (g *Gossip) open() error {
 	return nil
 }
 
-// memberlistConfig tunes memberlist for 2 to 16 hosts in one data center.
+// memberlistConfig tunes memberlist for 2 to 16 hosts.
 func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf := memberlist.DefaultLANConfig()
 	conf.Name = g.cfg.Host
@@ -259,6 +261,10 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	// Gossip only as often as memberlist probes, once per second, so that an idle process rarely wakes up. Gossip.broadcastQuickly speeds up
 	// urgent updates.
 	conf.GossipInterval = conf.ProbeInterval
+	if g.cfg.SpansWAN {
+		// The 2 s after the timeout let the probe's fallback to TCP repeat a lost SYN.
+		conf.ProbeInterval, conf.ProbeTimeout = 3*time.Second, time.Second
+	}
 	// The next two settings limit memberlist's adaptive timeouts (Lifeguard), which would slow down failure detection in a small group:
 	//   - memberlist delays declaring a host dead until SuspicionMult - 2 other hosts have confirmed the failure. With the value 2, it
 	//     waits for no confirmation, which a small group may be unable to give.

@@ -1,11 +1,13 @@
 package health
 
-// These codes identify conditions (faults that `headgate status` reports) about the group: the edge hosts that share virtual IPs (VIPs).
+// These codes identify conditions (faults that `headgate status` reports) about the group: the edge hosts that gossip with each other.
 const (
 	MemberDown         Code = "MemberDown"
 	MemberDegraded     Code = "MemberDegraded"
 	MemberIncompatible Code = "MemberIncompatible"
 	MemberLinkFailing  Code = "MemberLinkFailing"
+	MembersIgnored     Code = "MembersIgnored"
+	UnknownHostName    Code = "UnknownHostName"
 	NoStandby          Code = "NoStandby"
 	HostNameClash      Code = "HostNameClash"
 	HostAddressChanged Code = "HostAddressChanged"
@@ -39,6 +41,16 @@ func groupKinds() []Kind {
 			Code: MemberLinkFailing, Severity: Warning, Topic: TopicVIP,
 			Meaning: "One of the connections to another host fails, for example because of a firewall or a wrong key.",
 			Remedy:  RunDoctor,
+		},
+		{
+			Code: MembersIgnored, Severity: Warning, Topic: TopicHost,
+			Meaning: "A host without VIPs has `gossip.members`, but no usable key, and so runs alone.",
+			Remedy:  RunDoctor,
+		},
+		{
+			Code: UnknownHostName, Severity: Warning, Topic: TopicHost,
+			Meaning: "`publish.hosts` has a name that no member has ever had, so its address is never withdrawn.",
+			Remedy:  "headgate gossip status",
 		},
 		{
 			Code: NoStandby, Severity: Warning, Topic: TopicVIP,

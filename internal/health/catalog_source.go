@@ -113,8 +113,9 @@ func sourceKinds() []Kind {
 		},
 		{
 			Code: AddressNotPublished, Severity: Warning, Topic: TopicHost,
-			Meaning: "The hosts have a VIP, but Ingresses get no address in their status. Set `publish.addresses`, and then reload.",
-			Remedy:  "headgate reload",
+			Meaning: "Ingresses get no address in their status although the hosts have a VIP, or Gateways get an address that is not on " +
+				"the default route's interface. Set `publish.addresses`, and then reload.",
+			Remedy: "headgate reload",
 		},
 		{
 			Code: BuildSlow, Severity: Warning, Topic: TopicHost,

@@ -108,7 +108,7 @@ func withoutAddress(o *framework.Manifest) framework.Map {
 	}
 	bare := *o
 	bare.Annotations = maps.Clone(o.Annotations)
-	choosesAddress := func(name string) bool { return name == framework.PoolAnnotation || framework.AsksForAddress(name) }
+	choosesAddress := func(name string) bool { return name == framework.PoolAnnotation || snapshot.AsksForAddress(name) }
 	maps.DeleteFunc(bare.Annotations, func(name, _ string) bool { return choosesAddress(name) })
 	manifest := bare.Map()
 	spec, _ := manifest["spec"].(framework.Map)

@@ -10,6 +10,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/gateway/snapshot"
 	"headgate/internal/textfile"
 	"headgate/migrate/framework"
 )
@@ -143,7 +144,7 @@ func addGatewayAddresses(g *framework.Gateway, list string) {
 func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field) (addresses string) {
 	for _, name := range annotations.Keys() {
 		switch f := annotations.Key(name); {
-		case framework.AsksForAddress(name):
+		case snapshot.AsksForAddress(name):
 			addresses += "," + f.Text()
 		case strings.HasPrefix(name, "external-dns"):
 			g.Spec.Infrastructure = cmp.Or(g.Spec.Infrastructure, &gatewayv1.GatewayInfrastructure{})

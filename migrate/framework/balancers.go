@@ -64,9 +64,9 @@ func (r *Restrictions) collect(f Field) {
 		case sourceRangesPath.MatchString(part.path) || !annotationsPath.MatchString(f.path):
 			r.collect(part)
 		case part.value == nil || part.value == "":
-		case choosesNetwork(name, part.peekText()):
+		case snapshot.MayChooseNetwork(name, part.peekText()):
 			r.Networks = append(r.Networks, part)
-		case mayRestrictClients(name, part.peekText()):
+		case snapshot.MayRestrictClients(name, part.peekText()):
 			r.Unknown = append(r.Unknown, part)
 		}
 	}

@@ -353,11 +353,6 @@ func sourcesOf(routes []*Route) (all []*Object) {
 	return slices.Compact(all)
 }
 
-// AsksForAddress reports whether an annotation or label chooses the address of a load balancer.
-func AsksForAddress(annotation string) bool {
-	return snapshot.BelongsToOtherLoadBalancer(annotation) || annotation == snapshot.ServicePrefix+"loadBalancerIPs"
-}
-
 // withholdAddresses removes the address requests and DNS names from a copied Gateway. The original Gateway is still serving on those
 // addresses, so the copy must not ask for them too. With --take-over, the copy keeps them.
 func (c *Conversion) withholdAddresses(m *Manifest) {
@@ -369,16 +364,16 @@ func (c *Conversion) withholdAddresses(m *Manifest) {
 	names := slices.Collect(maps.Keys(infrastructureAnnotations))
 	names = slices.AppendSeq(names, maps.Keys(infrastructureLabels))
 	names = slices.AppendSeq(names, maps.Keys(m.Annotations))
-	requestsAddress := spec["addresses"] != nil || slices.ContainsFunc(names, AsksForAddress)
+	requestsAddress := spec["addresses"] != nil || slices.ContainsFunc(names, snapshot.AsksForAddress)
 	c.HasAddresses = c.HasAddresses || requestsAddress
 	m.requestsAddress = requestsAddress && c.options.TakeOver
 	if !c.options.TakeOver {
 		delete(spec, "addresses")
-		maps.DeleteFunc(m.Annotations, func(name, _ string) bool { return AsksForAddress(name) })
+		maps.DeleteFunc(m.Annotations, func(name, _ string) bool { return snapshot.AsksForAddress(name) })
 		maps.DeleteFunc(infrastructureAnnotations, func(name string, _ any) bool {
-			return AsksForAddress(name) || strings.HasPrefix(name, "external-dns")
+			return snapshot.AsksForAddress(name) || strings.HasPrefix(name, "external-dns")
 		})
-		maps.DeleteFunc(infrastructureLabels, func(name string, _ any) bool { return AsksForAddress(name) })
+		maps.DeleteFunc(infrastructureLabels, func(name string, _ any) bool { return snapshot.AsksForAddress(name) })
 	}
 	maps.DeleteFunc(infrastructure, func(_ string, part any) bool { return report.CompactJSON(part) == "{}" })
 	if len(infrastructure) == 0 {

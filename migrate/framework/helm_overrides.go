@@ -7,6 +7,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"headgate/gateway/snapshot"
 	"headgate/internal/lazyregexp"
 )
 
@@ -78,7 +79,7 @@ var (
 func isHarmlessValue(line string) bool {
 	if match := annotationValue.FindStringSubmatch(line); match != nil {
 		name := strings.ReplaceAll(match[1], `\`, "") // Helm needs the dots of a name escaped.
-		return !choosesNetwork(name, match[2]) && !mayRestrictClients(name, match[2])
+		return !snapshot.MayChooseNetwork(name, match[2]) && !snapshot.MayRestrictClients(name, match[2])
 	}
 	return harmlessValue.MatchString(namedPort.ReplaceAllString(line, "ports"))
 }

@@ -21,7 +21,7 @@ func checkReplacement(file string, accepted, next config.Config) error {
 	if err := CheckNewPaths(file, accepted, next); err != nil {
 		return err
 	}
-	if !accepted.LoadBalancer.Enabled() {
+	if !accepted.LoadBalancer.HasPools() {
 		return nil // There are no address pools that the new configuration could lose.
 	}
 	return CheckPools(file, next, func() []ipam.Lease { return StoredLeases(assemble.PathsOf(accepted)) })
@@ -48,7 +48,7 @@ func CheckNewPaths(file string, accepted, next config.Config) error {
 // CheckPools rejects a configuration without address pools while LoadBalancer Services still use addresses from them. That can happen when
 // an old file or template is deployed. An explicit empty list confirms the removal.
 func CheckPools(file string, c config.Config, leases func() []ipam.Lease) error {
-	if c.LoadBalancer.Enabled() || c.LoadBalancer.Pools != nil { // Pools is empty but not nil for "pools: []".
+	if c.LoadBalancer.HasPools() || c.LoadBalancer.Pools != nil { // Pools is empty but not nil for "pools: []".
 		return nil
 	}
 	for _, l := range leases() {

@@ -70,7 +70,7 @@ func (l Loader) isWorthSaving(file string) bool {
 	}
 	rootCopy, err := l.loadRootCopy()
 	if err != nil {
-		return candidate.HasSource() || candidate.UsesVIPs()
+		return candidate.HasSource() || candidate.NeedsSpeaker()
 	}
 	// A file that has lost its source was probably emptied by accident.
 	if rootCopy.HasSource() && !candidate.HasSource() {

@@ -30,7 +30,7 @@ func stateFolderOf(c config.Config) stateFolder {
 		paths.StateLog, paths.AppliedConf, paths.Streams, paths.LossGuardCounts, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
 		vipPaths.Routes, vipPaths.Services, inStateDir("expected-files.json"),
 		paths.ServedCluster, inStateDir("clusters/endpoints"), paths.HomeCopy,
-		paths.Quarantine,
+		paths.Quarantine, paths.HostNames,
 	}
 	// Another machine may have an interface of the same name that is meant to have no address.
 	rebuilt = append(rebuilt, vipPaths.Interfaces)

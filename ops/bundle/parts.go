@@ -151,21 +151,21 @@ func collectGateways(ctx context.Context, bundler *collector) ([]byte, error) {
 }
 
 func collectVIPStatus(ctx context.Context, bundler *collector) ([]byte, error) {
-	if !bundler.Config.UsesVIPs() {
+	if !bundler.Config.NeedsSpeaker() {
 		return nil, errNotApplicable
 	}
 	return indentedJSON(vipclient.FetchStatus(ctx, vipclient.PathsOf(bundler.Config)))
 }
 
 func collectGossipStatus(ctx context.Context, bundler *collector) ([]byte, error) {
-	if !bundler.Config.UsesVIPs() || len(bundler.Config.Gossip.Peers) == 0 {
+	if !bundler.Config.InGroup() {
 		return nil, errNotApplicable
 	}
 	return indentedJSON(gossip.FetchStatus(ctx, vipclient.PathsOf(bundler.Config).Socket))
 }
 
 func collectVIPMetrics(ctx context.Context, bundler *collector) ([]byte, error) {
-	if !bundler.Config.UsesVIPs() {
+	if !bundler.Config.NeedsSpeaker() {
 		return nil, errNotApplicable
 	}
 	return fetchMetrics(ctx, bundler.Config.VIP.MetricsListen)

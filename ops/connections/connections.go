@@ -11,7 +11,8 @@ import (
 	"headgate/internal/process"
 )
 
-// Counts are the established client connections to the HTTP and HTTPS ports of the configured virtual IP addresses (VIPs).
+// Counts are the established client connections to the HTTP and HTTPS ports of the configured virtual IP addresses (VIPs). On a host
+// without VIPs, they are those to any of its addresses except loopback.
 type Counts struct {
 	Open int
 	// Cut are those whose VIP has left the host. No packet reaches them, but their sockets stay until a timeout.
@@ -25,6 +26,13 @@ func Count(c config.Config) (Counts, error) {
 		return Counts{}, fmt.Errorf("list the host's addresses: %w", err)
 	}
 	isHere := map[netip.Addr]bool{} // has all VIPs as its keys
+	if !c.UsesVIPs() {
+		for _, a := range own {
+			if prefix, err := netip.ParsePrefix(a.String()); err == nil && !prefix.Addr().IsLoopback() {
+				isHere[prefix.Addr()] = true
+			}
+		}
+	}
 	for _, group := range c.VIP.All() {
 		for _, text := range group.Addresses {
 			if vip, err := config.ParseVIP(text); err == nil {

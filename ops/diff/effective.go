@@ -81,6 +81,7 @@ func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []p
 	// The host's own addresses and those of the API servers do not depend on the ConfigMaps, so keep the daemon's current values.
 	settings.Options.OwnAddresses = current.Options.OwnAddresses
 	settings.Options.APIServers = current.Options.APIServers
+	settings.Options.OnHosts = current.Options.OnHosts
 	current.Options = settings.Options
 	current.Layout = settings.Layout
 	if len(settings.Changed) > 0 {

@@ -2,6 +2,7 @@ package diff
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"headgate/api/diffreport"
@@ -17,6 +18,9 @@ func (s DaemonState) Rebuild(
 ) *compose.Result {
 	inputs := s.Summary
 	options.OwnAddresses, options.APIServers = inputs.Options.OwnAddresses, inputs.Options.APIServers
+	if slices.Equal(options.OnHosts.Published, inputs.Options.OnHosts.Published) {
+		options.OnHosts = inputs.Options.OnHosts
+	}
 	inputs.Options = Options{Options: options}
 	inputs.PreviewSettings = nil // It would replace the options by those of the running configuration.
 	c := comparison{current: inputs, daemon: inProcessDaemon{Client: proxy, state: s.State}, report: &diffreport.Report{}}

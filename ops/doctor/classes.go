@@ -29,7 +29,7 @@ func (r *checker) checkIngressClasses(context.Context) {
 	}
 	// An Ingress of a class that is not listed gets publish.addresses in its status. It is not served on an address that a listed class has
 	// reserved, so such an address would be wrong in its status.
-	for _, text := range r.Config.Publish.Addresses {
+	for _, text := range r.Config.Publish.All() {
 		address, _ := netip.ParseAddr(text) // a DNS name belongs to no class
 		reservedFor := routing.Settings(r.Config).Classes.At(address)
 		if reservedFor != "" && r.servesUnlistedClasses() {

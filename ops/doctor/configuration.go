@@ -34,6 +34,9 @@ func (r *checker) checkConfiguration(ctx context.Context) {
 	if _, packaged := r.daemonAccount(); packaged {
 		r.checkConfigReadable()
 	}
+	if r.Config.MembersLackKey {
+		r.warn("%s", r.Config.DescribeIgnoredMembers()).fix("remove gossip.members, or run headgate join --force with the group's string")
+	}
 	// The list may leave out this host, or name a host twice, so its length alone is no reason to refuse it.
 	if members := len(r.Config.Gossip.Peers); members > speaker.MaxHosts {
 		r.warn("gossip.members has %d entries, but a group supports at most %d hosts", members, speaker.MaxHosts).

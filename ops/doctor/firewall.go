@@ -59,7 +59,7 @@ func (r *checker) fixForClientPorts(ctx context.Context, addresses []netip.AddrP
 
 func (r *checker) describePortsBetweenHosts() string {
 	text := fmt.Sprintf("TCP and UDP ports %d and %d", r.Config.Gossip.Listen.Port(), r.Config.VIP.Listen.Port())
-	if port := r.Config.VIP.FlowPort; port != 0 && len(r.Config.BGP.Peers) > 0 {
+	if port := r.Config.FlowPort(); port != 0 && len(r.Config.BGP.Peers) > 0 {
 		text += fmt.Sprintf(" and %d", port)
 	} else if port != 0 {
 		text += fmt.Sprintf(" and TCP port %d", port)
@@ -102,10 +102,10 @@ func (r *checker) openingsBetweenHosts(ctx context.Context) []firewall.Opening {
 			add("tcp", port)
 			add("udp", port)
 		}
-		if port := r.Config.VIP.FlowPort; port != 0 {
-			add("tcp", uint16(port))
+		if port := r.Config.FlowPort(); port != 0 {
+			add("tcp", port)
 			if len(r.Config.BGP.Peers) > 0 { // with BGP, the hosts also tunnel packets to each other over this port
-				add("udp", uint16(port))
+				add("udp", port)
 			}
 		}
 	}

@@ -47,13 +47,13 @@ func (r *checker) checkForwarding(ctx context.Context) {
 	}
 	// Unprotected counts the forwarded connections whose source address was translated to this host's own address instead of a VIP. The pods
 	// reply to this host, so such connections cannot survive a failover.
-	if serviceStatus.Unprotected > 0 && hasOtherHosts {
+	if serviceStatus.Unprotected > 0 && hasOtherHosts && r.Config.UsesVIPs() {
 		r.warn("%d connections have reached pods from an address of this host, so a failover would have cut them",
 			serviceStatus.Unprotected).
 			fix("make the nodes route the shared addresses to the edge host that owns them, then write vip.snat: vip")
 	}
-	// On a host with VIPs, checkVIPs reports the health conditions of the services. Otherwise report them here.
-	if !r.Config.UsesVIPs() {
+	// With VIPs or in a group, checkVIPs reports the health conditions of the services. Otherwise report them here.
+	if !r.Config.NeedsSpeaker() {
 		statusWithoutVIPs := vipclient.Status{RoutesOnly: true, Services: serviceStatus}
 		r.reportVIPConditions(statusWithoutVIPs.AllConditions())
 	}

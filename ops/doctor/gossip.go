@@ -38,8 +38,8 @@ func (p peer) String() string {
 
 func (r *checker) checkGossip(ctx context.Context) {
 	g := r.Config.Gossip
-	if !r.Config.UsesVIPs() || len(g.Peers) == 0 {
-		r.ok("this host shares no VIP with others")
+	if !r.Config.InGroup() {
+		r.ok("this host is in no group")
 		return
 	}
 	secret, secretErr := r.currentSecret()

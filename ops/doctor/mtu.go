@@ -34,7 +34,7 @@ const (
 // checkPathMTU checks that packets of gossip.mtu bytes reach every other edge host without fragmentation. The hosts rely on that setting to
 // limit the size of their gossip packets.
 func (r *checker) checkPathMTU(ctx context.Context) {
-	if !r.Config.UsesVIPs() || len(r.Config.Gossip.Peers) == 0 {
+	if !r.Config.InGroup() {
 		return
 	}
 	peers, _ := r.resolvePeers(ctx) // checkGossip reports names that do not resolve

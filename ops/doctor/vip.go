@@ -18,6 +18,7 @@ import (
 	"headgate/api/vipclient"
 	"headgate/config"
 	"headgate/gateway/bgpconfig"
+	"headgate/vip/addr"
 	"headgate/vip/arp"
 	"headgate/vip/drain"
 	"headgate/vip/floating"
@@ -25,9 +26,12 @@ import (
 )
 
 func (r *checker) checkVIPs(ctx context.Context) {
-	if !r.Config.UsesVIPs() {
+	if !r.Config.NeedsSpeaker() {
 		r.ok("no VIP is configured")
 		return
+	}
+	if !r.Config.UsesVIPs() {
+		r.ok("the hosts of this group share no VIP")
 	}
 	interfaceByAddress, err := localAddresses()
 	if err != nil {
@@ -36,8 +40,8 @@ func (r *checker) checkVIPs(ctx context.Context) {
 	check := vipCheck{checker: r, interfaceByAddress: interfaceByAddress}
 	if status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config)); err == nil {
 		check.status = &status
-		if status.StartedWithoutVIPs(r.Config) {
-			r.fail("the VIP process was started before a VIP was configured").fix("systemctl restart headgate-vip")
+		if status.NeedsRestartFor(r.Config) {
+			r.fail("the VIP process was started before a VIP or a group was configured").fix("systemctl restart headgate-vip")
 		}
 		r.reportVIPConditions(status.AllConditions())
 	}
@@ -198,7 +202,7 @@ func (c vipCheck) checkBGPGroup(group config.VIPGroup) {
 		}
 		if iface, isLocal := c.interfaceByAddress[vipPrefix.Addr()]; isLocal && iface != loopback {
 			c.fail("%s is announced by BGP, but is also on %s, where this host answers for it", vipPrefix.Addr(), iface).
-				fix(fmt.Sprintf("ip address del %s dev %s", vipPrefix, iface))
+				fix(addr.RemovalAdvice(vipPrefix, iface))
 		} else if i := slices.IndexFunc(networks, func(n netip.Prefix) bool { return n.Contains(vipPrefix.Addr()) }); i >= 0 {
 			c.warn("%s is announced by BGP, but lies in %s: clients in that network ask for it by ARP or NDP, and get no answer",
 				vipPrefix.Addr(), networks[i].Masked()).
@@ -285,7 +289,7 @@ func (c vipCheck) checkLocalVIP(group config.VIPGroup, vipPrefix netip.Prefix, i
 	switch {
 	case c.status == nil:
 		c.fail("%s is on %s of this host, and no VIP process runs here: another host may have it, too", ip, iface).
-			fix(fmt.Sprintf("headgate vip cleanup, or ip address del %s dev %s", vipPrefix, iface))
+			fix("headgate vip cleanup removes it if headgate has added it. Otherwise, " + addr.RemovalAdvice(vipPrefix, iface))
 	case c.ownerOf(group.Name) != string(c.status.Host):
 		c.warn("%s is on %s of this host, which does not own it", ip, iface).fix("headgate vip status")
 	default:

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/forward"
 	"headgate/gateway/ipam"
@@ -135,6 +136,11 @@ func FromBuild(build *compose.Result, observe Observer) List {
 		owner := problem.Object{Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name}
 		if owner.Kind != "Gateway" && !listed[owner] {
 			list.Services = append(list.Services, describePending(build, lease))
+		}
+	}
+	for _, service := range build.ServicesOnHosts {
+		if !listed[problem.Object{Kind: "Service", Namespace: service.Key.Namespace, Name: service.Key.Name}] {
+			list.Services = append(list.Services, describePending(build, ipam.Lease{Owner: claim.Key{Kind: "Service", Key: service.Key}}))
 		}
 	}
 	slices.SortStableFunc(list.Services, func(a, b Service) int {

@@ -20,7 +20,8 @@ func Unclaimed(all []*snapshot.Service, c config.LoadBalancer) (list []Service) 
 		var causes []string
 		if !c.Enabled() {
 			causes = append(causes, "there is no address pool; "+
-				"set loadBalancer.pools in headgate.yaml on each edge host, and run `headgate reload`")
+				"set loadBalancer.pools in headgate.yaml on each edge host, or loadBalancer.onHosts if the hosts have no spare address, "+
+				"and run `headgate reload`")
 		}
 		if lb.Class == "" && !c.WithoutClass {
 			causes = append(causes, "it lacks the loadBalancerClass "+c.Class+"; delete it and create it with that class, "+

@@ -29,9 +29,12 @@ type Join struct {
 	GossipPort, VIPPort uint16
 	MTU                 int // gossip.mtu, in bytes
 	DirectReturn        bool
-	Secret              gossip.Secret
-	BGP                 config.BGP
-	ControlPlane        *config.ControlPlane // nil unless the hosts balance the Kubernetes API servers
+	// HostAddresses is publish.hosts. OnHosts is loadBalancer.onHosts, which needs it.
+	HostAddresses []string
+	OnHosts       bool
+	Secret        gossip.Secret
+	BGP           config.BGP
+	ControlPlane  *config.ControlPlane // nil unless the hosts balance the Kubernetes API servers
 }
 
 // A join string has the form "headgate-join-VERSION.PAYLOAD.CHECKSUM". The payload is JSON in base64url (RFC 4648 section 5). The
@@ -47,17 +50,19 @@ const (
 // joinPayload is the JSON in a join string of version 1. The parser rejects unknown fields, so an older release rejects a string that
 // uses a feature which it lacks.
 type joinPayload struct {
-	Cluster      string               `json:"cluster"`
-	Peers        []string             `json:"peers"`
-	Addresses    []string             `json:"addresses,omitempty"`
-	Groups       []payloadVIPGroup    `json:"groups,omitempty"`
-	GossipPort   uint16               `json:"gossipPort"`
-	VIPPort      uint16               `json:"vipPort"`
-	MTU          int                  `json:"mtu"`
-	Secret       string               `json:"secret"`
-	DirectReturn bool                 `json:"directReturn,omitempty"`
-	BGP          *config.BGP          `json:"bgp,omitempty"`
-	ControlPlane *config.ControlPlane `json:"controlPlane,omitempty"`
+	Cluster       string               `json:"cluster"`
+	Peers         []string             `json:"peers"`
+	Addresses     []string             `json:"addresses,omitempty"`
+	Groups        []payloadVIPGroup    `json:"groups,omitempty"`
+	GossipPort    uint16               `json:"gossipPort"`
+	VIPPort       uint16               `json:"vipPort"`
+	MTU           int                  `json:"mtu"`
+	Secret        string               `json:"secret"`
+	DirectReturn  bool                 `json:"directReturn,omitempty"`
+	HostAddresses []string             `json:"hostAddresses,omitempty"`
+	OnHosts       bool                 `json:"onHosts,omitempty"`
+	BGP           *config.BGP          `json:"bgp,omitempty"`
+	ControlPlane  *config.ControlPlane `json:"controlPlane,omitempty"`
 }
 
 type payloadVIPGroup struct {
@@ -70,6 +75,7 @@ func (j Join) Reveal() string {
 	payload := joinPayload{
 		Cluster: j.Cluster, Peers: j.Peers, Addresses: j.Addresses, GossipPort: j.GossipPort, VIPPort: j.VIPPort,
 		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(), BGP: bgpForJoinString(j.BGP), ControlPlane: j.ControlPlane,
+		HostAddresses: j.HostAddresses, OnHosts: j.OnHosts,
 	}
 	for _, g := range j.VIPGroups {
 		payload.Groups = append(payload.Groups, payloadVIPGroup{Name: g.Name, Addresses: g.Addresses})
@@ -168,6 +174,7 @@ func (p joinPayload) toJoin() (Join, error) {
 	j := Join{
 		Cluster: p.Cluster, Peers: p.Peers, Addresses: p.Addresses, GossipPort: p.GossipPort, VIPPort: p.VIPPort,
 		MTU: p.MTU, DirectReturn: p.DirectReturn, Secret: secret, ControlPlane: p.ControlPlane,
+		HostAddresses: p.HostAddresses, OnHosts: p.OnHosts,
 	}
 	if p.BGP != nil {
 		j.BGP = *p.BGP
@@ -195,6 +202,8 @@ func (j Join) applyTo(c *config.Config) {
 	c.BGP = j.BGP
 	c.VIP.Listen = withPort(c.VIP.Listen, j.VIPPort)
 	c.LoadBalancer.DirectReturn = j.DirectReturn
+	c.Publish.Hosts = j.HostAddresses
+	c.LoadBalancer.OnHosts = j.OnHosts
 }
 
 // JoinFromConfig extracts the content of the join string from a host's configuration and secret.
@@ -204,6 +213,8 @@ func JoinFromConfig(c config.Config, secret gossip.Secret) Join {
 		GossipPort: c.Gossip.Listen.Port(), VIPPort: c.VIP.Listen.Port(), MTU: c.Gossip.MTU, DirectReturn: c.LoadBalancer.DirectReturn,
 		Secret: secret,
 		BGP:    c.BGP,
+
+		HostAddresses: c.Publish.Hosts, OnHosts: c.LoadBalancer.OnHosts && len(c.Publish.Hosts) > 0,
 	}
 	if c.VIP.ControlPlane.Enabled() {
 		j.ControlPlane = &c.VIP.ControlPlane

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -129,4 +130,32 @@ func OwnAddress(interfaces []Interface, interfaceName string, vips, members []st
 		return lastResort, nil
 	}
 	return "", fmt.Errorf("%s has %w%s", interfaceName, ErrNoAddress, hint)
+}
+
+// RouteToMembers finds this host's address and the MTU for a group without VIPs, from the route to the first member that is another host.
+// If members already has an address of this host, that entry is returned as it is written.
+func RouteToMembers(ctx context.Context, members []string) (own string, mtu int, err error) {
+	listed := ""
+	for _, member := range members {
+		host, _, _ := gossip.PeerAddress(member, 0)
+		addresses, _ := net.DefaultResolver.LookupIP(ctx, "ip", host) // Validation reports an invalid entry.
+		if len(addresses) == 0 {
+			continue
+		}
+		routes, err := netlink.RouteGet(addresses[0])
+		switch {
+		case err != nil || len(routes) == 0:
+		case routes[0].Type == unix.RTN_LOCAL:
+			listed = member
+		case own == "" && routes[0].Src != nil:
+			own = routes[0].Src.String()
+			if link, err := net.InterfaceByIndex(routes[0].LinkIndex); err == nil {
+				mtu = link.MTU
+			}
+		}
+	}
+	if own = cmp.Or(listed, own); own == "" {
+		return "", 0, fmt.Errorf("there is no route to %s, and so %w", strings.Join(members, " or "), ErrNoAddress)
+	}
+	return own, mtu, nil
 }

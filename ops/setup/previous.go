@@ -68,7 +68,7 @@ func (p Previous) ForJoin(join Join, ownAddress string) Previous {
 }
 
 func (p Previous) keepsAddresses() bool {
-	return !p.leavesGroup && (p.config.VIP.ControlPlane.Enabled() || p.config.LoadBalancer.Enabled())
+	return !p.leavesGroup && (p.config.VIP.ControlPlane.Enabled() || p.config.LoadBalancer.HasPools())
 }
 
 // keepMembership fills in what init's options leave out. A host that kept addresses but lost its group would claim them beside their owner.
@@ -91,8 +91,10 @@ func (p Previous) keepAddresses(c *config.Config) {
 	if !c.VIP.ControlPlane.Enabled() {
 		c.VIP.ControlPlane = p.config.VIP.ControlPlane
 	}
-	if p.config.LoadBalancer.Enabled() {
+	if p.config.LoadBalancer.HasPools() {
+		onHosts := c.LoadBalancer.OnHosts // It is not kept, because the published addresses are not.
 		c.LoadBalancer = p.config.LoadBalancer
+		c.LoadBalancer.OnHosts = onHosts
 	}
 	c.VIP.Interface = cmp.Or(c.VIP.Interface, p.config.VIP.Interface)
 	if len(c.BGP.Peers) == 0 {

@@ -5,6 +5,7 @@ package setup
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -30,9 +31,15 @@ type Answers struct {
 	// OwnAddress is the address at which the other hosts reach this host. Peers holds the addresses of the other hosts.
 	OwnAddress string
 	Peers      []string
+	// MTU is gossip.mtu; 0 selects the default.
+	MTU int
+	// OnHosts is loadBalancer.onHosts.
+	OnHosts bool
 	// An empty GroupName selects the default.
 	GroupName string
-	// KeyFile is required if there are VIPs.
+	// Published are entries of publish.hosts, or else of publish.addresses. The VIPs are published anyway.
+	Published []string
+	// KeyFile is required if there are VIPs or other hosts.
 	KeyFile string
 	// If BGP lists no routers, the VIPs are announced by ARP and NDP.
 	BGP config.BGP
@@ -57,13 +64,15 @@ func (a Answers) BuildConfig() (config.Config, error) {
 	cfg.BGP = a.BGP
 	// Gossip.Peers includes this host, unlike Answers.Peers.
 	members := a.Peers
-	if cfg.UsesVIPs() {
+	if cfg.UsesVIPs() || len(a.Peers) > 0 {
 		cfg.Gossip.KeyFile = a.KeyFile
 		if a.OwnAddress != "" {
 			members = append([]string{a.OwnAddress}, a.Peers...)
 		}
 	}
 	cfg.Gossip.Peers = withoutDuplicates(members)
+	cfg.Gossip.MTU = cmp.Or(a.MTU, cfg.Gossip.MTU)
+	cfg.LoadBalancer.OnHosts = a.OnHosts
 	a.Previous.keepMembership(&cfg, a)
 	return a.completeAndValidate(cfg)
 }
@@ -99,15 +108,18 @@ func (a Answers) completeAndValidate(cfg config.Config) (config.Config, error) {
 			"no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR, or --standalone")
 	}
 	a.Previous.keepAddresses(&cfg)
-	hasVIPs := cfg.UsesVIPs()
-	if !hasVIPs && len(a.Peers) > 0 {
-		return cfg, errors.New("other edge hosts are named, but there is no VIP to share with them: give --vip ADDRESS")
-	}
-	if !hasVIPs && len(cfg.BGP.Peers) > 0 {
+	if !cfg.UsesVIPs() && len(cfg.BGP.Peers) > 0 {
 		return cfg, errors.New("BGP routers are named, but there is no VIP to announce to them: give --vip ADDRESS")
 	}
 	cfg.ACME.Email = a.ACMEEmail
 	cfg.Publish.Addresses = addressesToPublish(cfg.VIP.WithoutControlPlane()) // The VIP of the API servers serves no Ingresses.
+	for _, entry := range a.Published {
+		if strings.Contains(entry, "=") {
+			cfg.Publish.Hosts = withoutDuplicates(append(slices.Clone(cfg.Publish.Hosts), entry))
+		} else {
+			cfg.Publish.Addresses = append(cfg.Publish.Addresses, entry)
+		}
+	}
 	err := flattenErrors(cfg.Check())
 	if err != nil && a.Previous.keepsAddresses() {
 		err = fmt.Errorf("%w\n--force keeps vip.controlPlane, loadBalancer and bgp: if they are the cause, edit them in the old file first", err)
@@ -189,14 +201,13 @@ loadBalancer:
   # pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]
 `)
 	}
-	if !cfg.UsesVIPs() {
+	writePublish(&b, cfg)
+	if !cfg.NeedsSpeaker() {
 		b.WriteString(`
 # To share an address with other hosts, run 'headgate init --force' with --vip, --interface and --member.
 `)
 		return b.Bytes()
 	}
-	fmt.Fprintf(&b, "\n# headgate writes these addresses into the status of every Ingress that it serves.\npublish:\n  addresses: %s\n",
-		config.QuoteList(cfg.Publish.Addresses))
 	b.WriteString("\n# The members of the group, including this host, so that the list is the same everywhere.\ngossip:\n")
 	fmt.Fprintf(&b, "  group: %s\n  members: %s\n", config.Quote(cfg.Gossip.Cluster), config.QuoteList(cfg.Gossip.Peers))
 	fmt.Fprintf(&b, "  # The group's secret, the same on all hosts. Anyone who has it can take over the VIPs, "+
@@ -213,6 +224,19 @@ loadBalancer:
 	return b.Bytes()
 }
 
+func writePublish(b *bytes.Buffer, cfg config.Config) {
+	if !cfg.UsesVIPs() && len(cfg.Publish.All()) == 0 {
+		return
+	}
+	b.WriteString("\n# headgate writes these addresses into the status of every Ingress that it serves.\npublish:\n")
+	if len(cfg.Publish.Addresses) > 0 || len(cfg.Publish.Hosts) == 0 {
+		fmt.Fprintf(b, "  addresses: %s\n", config.QuoteList(cfg.Publish.Addresses))
+	}
+	if len(cfg.Publish.Hosts) > 0 {
+		fmt.Fprintf(b, "  # An address is withdrawn while its host fails or is drained.\n  hosts: %s\n", config.QuoteList(cfg.Publish.Hosts))
+	}
+}
+
 func writeLoadBalancer(b *bytes.Buffer, cfg config.Config) {
 	section := map[string]any{}
 	for _, key := range config.Default().Changes(cfg) {
@@ -220,7 +244,7 @@ func writeLoadBalancer(b *bytes.Buffer, cfg config.Config) {
 			section[name] = cfg.Value(key.Name)
 		}
 	}
-	b.WriteString("\n# The addresses for Services of type LoadBalancer. Use the same pools on all hosts.\n")
+	b.WriteString("\n# The addresses for Services of type LoadBalancer. Use the same settings on all hosts.\n")
 	writeSection(b, "loadBalancer", section)
 }
 

@@ -37,6 +37,7 @@ type Paths struct {
 	ACME                 string // folder of accounts and certificates
 	Includes             string // the last working version of the administrator's custom nginx directives
 	ServedCluster        string // which cluster the group of edge hosts serves, and a digest of the served state
+	HostNames            string // the names in publish.hosts that a member has had
 	ExpectedFiles        string // names of the files that a new host still has to fetch from the other hosts
 	APIServers           string // the cluster's API servers, as they were last listed
 	HomeCopy             string // with several clusters: a copy of the objects of the "home" cluster, from which the routes come
@@ -81,6 +82,7 @@ func PathsOf(c config.Config) Paths {
 		ACMESocket:           runtimePath(nginxconf.ACMESocket),
 		Includes:             filepath.Join(c.StateDir, "includes.json"),
 		ServedCluster:        filepath.Join(c.StateDir, "served.json"),
+		HostNames:            filepath.Join(c.StateDir, "host-names.json"),
 		ExpectedFiles:        filepath.Join(c.StateDir, "expected-files.json"),
 		Handover:             filepath.Join(c.StateDir, "clusters", "handover.json"),
 		HomeCopy:             filepath.Join(c.StateDir, "clusters", "home.json"),

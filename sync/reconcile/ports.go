@@ -53,6 +53,9 @@ type portTracker struct {
 	serviceLastSeenAt map[netip.AddrPort]time.Time
 	// conflictFreeForwarded marks the forwarded TCP ports that were checked and have no conflict.
 	conflictFreeForwarded map[netip.AddrPort]bool
+	// servicePorts are those of them that belong to Services. They are checked again at nextServiceCheck.
+	servicePorts     []netip.AddrPort
+	nextServiceCheck time.Time
 	// udpPorts lists the UDP ports of the last build. takenUDP has the subset that other programs occupy.
 	udpPorts []netip.AddrPort
 	takenUDP map[netip.AddrPort]compose.TakenPort
@@ -96,14 +99,15 @@ func (t *portTracker) checkPortsOfBuild(result *compose.Result) *compose.Result 
 	}
 	// Without Gateways, there is nothing more to check, unless earlier Gateways have left open, refused or checked ports to clean up.
 	hasEarlierGatewayPorts := len(t.conf.stored.Opened)+len(t.refused)+len(t.conflictFreeForwarded) > 0
-	if result.Model.Gateways == nil && !hasEarlierGatewayPorts {
+	t.servicePorts = result.ServiceTCPPorts
+	if result.Model.Gateways == nil && len(t.servicePorts) == 0 && !hasEarlierGatewayPorts {
 		return result
 	}
 	// Start with the refusals that this build already knew. Any additional refusal requires another build.
 	refused := map[netip.AddrPort]string{}
 	maps.Copy(refused, result.RefusedPorts)
 	refusedBefore := len(refused)
-	t.checkForwarded(result.ForwardedTCPPorts, refused)
+	t.checkForwarded(slices.Concat(result.ForwardedTCPPorts, t.servicePorts), refused)
 	adjusted := *result.Model
 	adjusted.Listeners = keepWildcards(adjusted.Listeners, t.conf.stored.Opened)
 	added := subtractGatewayListeners(adjusted.Listeners, t.conf.stored.Opened)
@@ -283,7 +287,28 @@ func (t *portTracker) recheck() (needsBuild bool) {
 		t.cfg.Builder.RefusePorts(t.refused)
 		return true
 	}
-	return udpConflictsChanged
+	return udpConflictsChanged || t.hasLostServicePort()
+}
+
+// serviceCheckInterval is long, because the check of a port that the stream process serves lists all sockets.
+const serviceCheckInterval = 5 * time.Second
+
+// hasLostServicePort finds a program that has started since a Service got its port. The kernel already prefers that program.
+func (t *portTracker) hasLostServicePort() (isLost bool) {
+	if t.cfg.Layout.Private || time.Now().Before(t.nextServiceCheck) {
+		return false
+	}
+	t.nextServiceCheck = time.Now().Add(serviceCheckInterval)
+	for _, a := range t.servicePorts {
+		if !t.conflictFreeForwarded[a] {
+			continue
+		}
+		if reason, _ := t.cfg.Ports.InUse(a); reason != "" {
+			delete(t.conflictFreeForwarded, a)
+			isLost = true
+		}
+	}
+	return isLost
 }
 
 func listenersFromGateways(all, configured []model.Listener) []model.Listener {

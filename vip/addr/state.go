@@ -61,8 +61,7 @@ func (owned ownedAddresses) owns(actual kernelAddress) bool {
 func (owned ownedAddresses) checkNotForeign(target resolvedAddress, existing kernelListing) error {
 	for _, actual := range existing.byIP[target.IP] {
 		if actual.linkIndex == target.linkIndex && !owned.owns(actual) {
-			return fmt.Errorf("%s/%d on %s: %w: remove it (ip addr del %s/%d dev %s) or remove it from the configuration that adds it",
-				actual.ip, actual.bits, actual.iface, ErrForeign, actual.ip, actual.bits, actual.iface)
+			return fmt.Errorf("%s: %w: %s", actual, ErrForeign, RemovalAdvice(netip.PrefixFrom(actual.ip, actual.bits), actual.iface))
 		}
 	}
 	return nil

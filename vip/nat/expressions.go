@@ -121,3 +121,14 @@ func bridged() part {
 }
 
 func reset() part { return part{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}} }
+
+// clampMSS lowers the maximum segment size in a SYN or SYN-ACK to what the routes in both directions carry, and never raises it. A tunnel
+// to the nodes often has a smaller MTU than the client and the pod, and the ICMP error that would tell them is often filtered.
+func clampMSS() part {
+	const optionMSS, valueOffset, valueBytes = 2, 2, 2
+	return part{
+		&expr.Rt{Key: expr.RtTCPMSS, Register: regFirst},
+		&expr.Byteorder{SourceRegister: regFirst, DestRegister: regFirst, Op: expr.ByteorderHton, Len: valueBytes, Size: valueBytes},
+		&expr.Exthdr{SourceRegister: regFirst, Op: expr.ExthdrOpTcpopt, Type: optionMSS, Offset: valueOffset, Len: valueBytes},
+	}
+}

@@ -22,7 +22,7 @@ func newDrain() *cobra.Command {
 	var order vipclient.Order
 	cmd := &cobra.Command{
 		Use:   "drain",
-		Short: "Move all VIPs away from this host, for maintenance",
+		Short: "Move the clients to the other hosts, for maintenance",
 		Long: `drain moves all VIPs from this host to other hosts, and waits until they have taken over. No connection is refused. A
 drained host takes a VIP only if no other host can serve it. The host stays drained until you run 'headgate undrain'
 or reboot it, even if the VIP process restarts.
@@ -32,6 +32,9 @@ drain waits up to 15 s for one to recover. It then fails and changes nothing, un
 
 With vip.hook, drain also waits until the new owner's hook has moved the floating IPs. If that takes longer than
 vip.hookTimeout, drain fails, and this host takes the VIPs back and keeps serving.
+
+With publish.hosts, this host's address leaves the statuses. Clients keep coming until external-dns has followed, and
+the TTL of the records has passed.
 
 drain then waits up to --wait for open connections to close, and prints how many are left. If the kernel supports it,
 the new owner forwards these connections to this host, until vip.keepFlows cuts them. The host counts as drained even if
@@ -64,6 +67,17 @@ func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration
 	if err != nil {
 		return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 	}
+	note, keepsClients := text.DrainedAddresses(c, status)
+	if note != "" {
+		_, _ = fmt.Fprintln(cmd.OutOrStdout(), note) // The host is drained even if the output is broken.
+	}
+	if keepsClients && !c.UsesVIPs() {
+		return nil
+	}
+	target := "the VIPs"
+	if !c.UsesVIPs() {
+		target = "this host"
+	}
 	for _, v := range status.VIPs {
 		if string(v.Owner) == string(status.Host) {
 			return nil // this host still owns a VIP and gets new connections, so waiting is pointless
@@ -87,11 +101,11 @@ func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration
 	case stillOpen == 0 && counts.Cut > 0:
 		err = progress.End("no connection to the VIPs is open; %d were cut when their VIP left this host (vip.keepFlows)", counts.Cut)
 	case stillOpen == 0:
-		err = progress.End("no connection to the VIPs is open")
+		err = progress.End("no connection to %s is open", target)
 	case cmd.Context().Err() != nil:
 		return cli.Failed(errors.New("interrupted; the host stays drained"))
 	default:
-		err = progress.End("%d connections to the VIPs are still open after %s; the host is drained nevertheless", stillOpen, timeout)
+		err = progress.End("%d connections to %s are still open after %s; the host is drained nevertheless", stillOpen, target, timeout)
 	}
 	return cli.Failed(err)
 }
@@ -108,7 +122,7 @@ func newDrainProgress(cmd *cobra.Command) text.Progress {
 func newUndrain() *cobra.Command {
 	return forwardToVIPProcess(&cobra.Command{
 		Use:   "undrain",
-		Short: "Let this host take VIPs again",
+		Short: "Put this host back into service",
 		Long: `undrain ends 'headgate drain' and 'headgate vip release'. VIPs that prefer this host come back after their preempt
 delay.` + exitCodesOfVIPCommands,
 		Example: `  headgate undrain`,

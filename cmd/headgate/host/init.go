@@ -29,10 +29,12 @@ type setupFlags struct {
 	address    string
 	routers    setup.Routers
 	acmeEmail  string
+	published  []string
 	force      bool
 	start      bool
 
 	previous setup.Previous
+	mtu      int // for gossip.mtu, or 0 for the default
 }
 
 func (f *setupFlags) addTo(cmd *cobra.Command) {
@@ -47,6 +49,8 @@ func (f *setupFlags) addTo(cmd *cobra.Command) {
 	flags.BoolVar(&f.standalone, "standalone", false, "read neither a cluster nor a folder: serve what 'headgate apply' stores")
 	flags.StringVar(&f.iface, "interface", "", "`interface` that carries the VIPs (default: the one whose subnet contains them)")
 	flags.StringVar(&f.address, "address", "", "`address` at which the other hosts reach this one (default: the address of the interface)")
+	flags.StringSliceVar(&f.published, "publish", nil,
+		"`[HOST=]ADDRESS` to write into the statuses; with HOST, only while that host serves; may be given several times")
 	flags.StringSliceVar(&f.routers.Addresses, "bgp-peer", nil,
 		"`address` of a router to which this host announces the VIPs by BGP; may be given several times")
 	flags.IntVar(&f.routers.PeerASN, "bgp-peer-asn", 0, "AS `number` of the routers")
@@ -164,7 +168,10 @@ func (f *setupFlags) manifestDirs() ([]string, error) {
 
 // subnetHints lists addresses that are known to be in this host's subnet, such as the virtual IP addresses (VIPs). A hint is never selected
 // as the host's own address.
-func (f *setupFlags) detectNetwork(subnetHints, members []string) error {
+func (f *setupFlags) detectNetwork(ctx context.Context, subnetHints, members []string) error {
+	if len(subnetHints) == 0 && len(members) > 0 {
+		return f.detectRouteToMembers(ctx, members)
+	}
 	bothSet := f.iface != "" && f.address != ""
 	if bothSet || len(subnetHints) == 0 {
 		return nil
@@ -184,11 +191,26 @@ func (f *setupFlags) detectNetwork(subnetHints, members []string) error {
 	return err
 }
 
+// The members of a group without VIPs often meet in a tunnel, whose MTU is below the default.
+func (f *setupFlags) detectRouteToMembers(ctx context.Context, members []string) error {
+	const minMTU = 1280
+	own, mtu, err := setup.RouteToMembers(ctx, members)
+	if mtu >= minMTU && mtu < config.Default().Gossip.MTU {
+		f.mtu = mtu
+	}
+	if f.address != "" {
+		return nil
+	}
+	f.address = own
+	return err
+}
+
 type initFlags struct {
 	setupFlags
 	vips    []string
 	members []string
 	group   string
+	onHosts bool
 
 	controlPlane      string
 	controlPlanePorts []int
@@ -206,8 +228,10 @@ keeps a backup.
 --force prints each setting that it removes. It keeps the control plane's VIP and the address pools, with their members and
 routers, unless options replace them or --group names another group.
 
-With a VIP it also creates the group's secret (gossip.key, mode 0640), and prints the 'headgate join' command for the
-next host. That command contains the secret: whoever reads it can take the VIPs.
+With a VIP or a member, it also creates the group's secret (gossip.key, mode 0640), and prints the 'headgate join' command
+for the next host. That command contains the secret: whoever reads it can join the group and take the VIPs.
+
+Hosts that each have a public address need no VIP. Name them with --member, and their addresses with --publish HOST=ADDRESS.
 
 With --control-plane, the hosts also balance the cluster's API servers on a VIP of their own. The cluster need not exist
 yet: leave out --kubeconfig, and repeat the command with --kubeconfig and --force once it does.
@@ -237,6 +261,7 @@ Exit codes:
 	f.addTo(cmd)
 	cmd.Flags().StringSliceVar(&f.vips, "vip", nil, "`address` that the hosts share, with or without /prefix; may be given several times")
 	cmd.Flags().StringSliceVar(&f.members, "member", nil, "`address` or name of another host of the group; may be given several times")
+	cmd.Flags().BoolVar(&f.onHosts, "services-on-hosts", false, "serve Services of type LoadBalancer on the published addresses")
 	cmd.Flags().StringVar(&f.group, "group", "", "`name` of the group of hosts (default headgate)")
 	cmd.Flags().StringVar(&f.controlPlane, "control-plane", "",
 		"`VIP=NODE,NODE,...`: balance the API servers on these nodes; write VIP:PORT unless they use port 6443")
@@ -268,7 +293,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	// This host's address is in the subnet of the VIPs or, if BGP announces all VIPs, in that of the routers.
 	vips := setup.WithControlPlane(config.VIP{Addresses: f.vips}, controlPlane)
 	subnetHints := setup.InterfaceHints(vips, bgp)
-	if err := f.detectNetwork(subnetHints, f.members); err != nil {
+	if err := f.detectNetwork(cmd.Context(), subnetHints, f.members); err != nil {
 		return cli.UsageError(err)
 	}
 	// Nothing is written before the configuration is known to be valid.
@@ -278,6 +303,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	}
 	answers := setup.Answers{
 		Kubeconfig: kubeconfigPath, Interface: f.iface, VIPs: f.vips, OwnAddress: f.address, Peers: f.members, GroupName: f.group, BGP: bgp,
+		Published: f.published, OnHosts: f.onHosts, MTU: f.mtu,
 	}
 	f.previous = f.previous.ForInit(f.group)
 	answers.Previous = f.previous
@@ -394,7 +420,7 @@ func (f *setupFlags) writeFiles(w io.Writer, c config.Config, kubeconfig []byte)
 		}
 		printWritten(w, c.Kubeconfig, backup)
 	}
-	if len(c.VIP.All()) > 0 {
+	if len(c.VIP.All()) > 0 || c.InGroup() {
 		_, created, err := setup.LoadOrCreateSecret(c.Gossip.KeyFile)
 		if err != nil {
 			return err
@@ -433,13 +459,16 @@ func printInitNextSteps(cmd *cobra.Command, c config.Config, file string) error 
 	if c.Kubeconfig != "" {
 		addStep("prepare the cluster, unless you have done so, on a machine where kubectl works: headgate bootstrap")
 	}
+	if c.Kubeconfig != "" && c.InGroup() && len(c.Publish.All()) == 0 && !c.UsesVIPs() {
+		addStep("write each host's public address into publish.hosts, so that Ingresses get them in their status")
+	}
 	addStep("check this host: headgate doctor --config %s", shell.Quote(file))
-	if len(c.VIP.All()) > 0 {
+	if len(c.VIP.All()) > 0 || c.InGroup() {
 		addStep("start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 	} else {
 		addStep("start it: systemctl enable --now headgate")
 	}
-	if len(c.VIP.All()) > 0 {
+	if len(c.VIP.All()) > 0 || c.InGroup() {
 		addStep("on each of the other hosts, run the line below")
 		secret, _, err := setup.LoadOrCreateSecret(c.Gossip.KeyFile)
 		if err != nil {

@@ -1,6 +1,8 @@
 package host
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -30,7 +32,7 @@ func newJoin() *cobra.Command {
 		Use:   "join [STRING | -]",
 		Short: "Add this host to a group, with the string that init printed",
 		Long: `join reads the string that 'headgate init' printed on the first host. It contains the name of the group, its edge hosts,
-the VIPs, and its SECRET. Whoever has the string can take the VIPs: treat it as a password. With -, join reads it from standard
+the VIPs or publish.hosts, and its SECRET. Whoever has the string can take the VIPs: treat it as a password. With -, join reads it from standard
 input, so that it does not appear in the list of processes or in the shell's history.
 
 join writes the same files as init. The string does not contain the settings that differ between hosts, so pass
@@ -116,7 +118,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 			return cli.Failed(err)
 		}
 	}
-	c, kubeconfig, err := f.buildConfig(invitation, interfaceHints)
+	c, kubeconfig, err := f.buildConfig(cmd.Context(), invitation, interfaceHints)
 	if err != nil {
 		return cli.UsageError(err)
 	}
@@ -146,12 +148,14 @@ func joinedVIPs(invitation setup.Join) []string {
 	return vips
 }
 
-func (f *joinFlags) buildConfig(invitation setup.Join, interfaceHints []string) (c config.Config, kubeconfig []byte, err error) {
-	if err := f.detectNetwork(interfaceHints, invitation.Peers); err != nil {
+func (f *joinFlags) buildConfig(
+	ctx context.Context, invitation setup.Join, interfaceHints []string,
+) (c config.Config, kubeconfig []byte, err error) {
+	if err := f.detectNetwork(ctx, interfaceHints, invitation.Peers); err != nil {
 		return c, nil, err
 	}
 	f.previous = f.previous.ForJoin(invitation, f.address)
-	answers := setup.Answers{Interface: f.iface, OwnAddress: f.address, ACMEEmail: f.acmeEmail, Previous: f.previous}
+	answers := setup.Answers{Interface: f.iface, OwnAddress: f.address, ACMEEmail: f.acmeEmail, Published: f.published, Previous: f.previous}
 	answers.Kubeconfig, kubeconfig, err = f.prepareKubeconfig()
 	if err != nil {
 		return c, nil, err
@@ -171,7 +175,8 @@ func (f *joinFlags) buildConfig(invitation setup.Join, interfaceHints []string) 
 
 func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitation setup.Join) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "\nThis host is set up for the group %s, with %s.\n", c.Gossip.Cluster, strings.Join(joinedVIPs(invitation), ", "))
+	fmt.Fprintf(&b, "\nThis host is set up for the group %s, with %s.\n", c.Gossip.Cluster,
+		cmp.Or(strings.Join(joinedVIPs(invitation), ", "), "no VIP"))
 	var steps []string
 	if !f.start {
 		steps = append(steps, "check this host: headgate doctor --config "+shell.Quote(f.configFile),
@@ -201,8 +206,8 @@ func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return cli.UsageError(fmt.Errorf("configuration:\n%w", err))
 	}
-	if len(c.VIP.All()) == 0 || len(c.Gossip.Peers) == 0 {
-		return cli.UsageError(fmt.Errorf("%s has no VIP, or no hosts in gossip.members, so there is no group to join", f.configFile))
+	if !c.InGroup() {
+		return cli.UsageError(fmt.Errorf("%s has no hosts in gossip.members, or no key, so there is no group to join", f.configFile))
 	}
 	secret, err := secretInUse(cmd, c)
 	if err != nil {

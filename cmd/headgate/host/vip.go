@@ -152,9 +152,9 @@ Exit codes:
 				return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 			}
 			// The file may have been edited since the process started.
-			if status.StartedWithoutVIPs(c) {
+			if status.NeedsRestartFor(c) {
 				restartNeeded := health.New(health.VIPRestartNeeded,
-					"the VIP process was started before a VIP was configured: run 'systemctl restart headgate-vip'")
+					"the VIP process was started before a VIP or a group was configured: run 'systemctl restart headgate-vip'")
 				status.Conditions = append(status.AllConditions(), restartNeeded)
 				status.Degraded = status.Conditions.Messages()
 			}

@@ -37,6 +37,10 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 	for i, e := range s.ControlPlane {
 		p.AddLine(ifElse(i == 0, "API servers", ""), "%s: %s%s", e.Address, ifElse(e.Down, "DOWN: ", ""), e.Detail)
 	}
+	if s.WithoutVIPs && s.Services != nil {
+		s.Services = new(*s.Services)
+		s.Services.Unprotected = 0 // No address fails over.
+	}
 	p.printServices(s.Services)
 	p.printFlows(s.Flows)
 	p.printTransitions(s.RecentTransitions)

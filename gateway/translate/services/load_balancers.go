@@ -84,6 +84,9 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		// the claim treats the status like that of another controller.
 		c.Addresses.Status.WrittenByHeadgate = false
 	}
+	if lb.Restriction != "" {
+		c.Addresses.Restriction = annotations.Field(lb.Restriction)
+	}
 	readAddressRequest(c, s)
 	requestedIPs := c.Addresses.Wanted
 	families := familiesOf(s, requestedIPs)

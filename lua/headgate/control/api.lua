@@ -14,6 +14,7 @@ local status_handlers = require "headgate.control.status"
 local traffic = require "headgate.telemetry.traffic"
 local upstream_handlers = require "headgate.control.upstreams"
 local whole_number = require "headgate.control.whole_number"
+local withdrawal = require "headgate.route.withdrawal"
 local respond = require "headgate.http.respond"
 
 local _M = {}
@@ -121,6 +122,7 @@ function _M.new(deps)
         ["POST /v1/plugin"] = post_plugin,
         ["GET /v1/stalls"] = get_stalls,
         ["PUT /v1/challenges"] = acme.handler(deps, http),
+        ["PUT /v1/withdrawn"] = withdrawal.handler(deps, http),
         ["GET /v1/resources"] = function() return send_json(200, deps.resources()) end,
         ["GET /v1/files"] = function() return send_json(200, loaded_files.report(deps.changed_authorities())) end,
         ["GET /v1/cluster"] = get_cluster,

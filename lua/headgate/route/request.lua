@@ -27,6 +27,7 @@ local login_hosts = require "headgate.route.protection.login_hosts"
 local previous_load = require "headgate.route.previous_load"
 local reasons = require "headgate.telemetry.reason"
 local string_view = require "headgate.ffi.span"
+local withdrawal = require "headgate.route.withdrawal"
 
 local gsub = string.gsub
 local lower = string.lower
@@ -34,6 +35,7 @@ local lower = string.lower
 local _M = {}
 
 local NO_RESPONSE = 444
+local HEALTH_PATH_BYTES = withdrawal.PATH_BYTES
 
 --- Case, a port and a final dot are ignored.
 local function same_host(hostname, host_header)
@@ -74,6 +76,10 @@ function _M.new(context, deps)
         note = context.explain and context.explain.note,
     })
 
+    local serve_health_path = withdrawal.new({
+        ngx = ngx, settings = deps.settings, meta = deps.meta, note = context.explain and context.explain.note,
+    })
+
     local function set_uri(path)
         ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     end
@@ -98,7 +104,9 @@ function _M.new(context, deps)
         if trace then
             trace(nil)
         end
-        if reject_status == NO_RESPONSE then
+        if serve_health_path((read_path()), config_version) then
+            return
+        elseif reject_status == NO_RESPONSE then
             reasons.set(ngx, "no-listener")
             return deps.hang_up()
         elseif reject_status then
@@ -200,6 +208,9 @@ function _M.new(context, deps)
 
         -- is_plain_path is true if nginx did not need to decode or normalize the path, and it has no ";" or "\".
         local path, is_plain_path = read_path()
+        if #path == HEALTH_PATH_BYTES and serve_health_path(path, config_version) then
+            return
+        end
         local route, captures, error_status = find_route(host, path)
         if not route then
             return send_error(error_status, error_status == 404 and "no-route" or "regex-failed")

@@ -1,13 +1,16 @@
 --- Closes surplus keepalive connections to peers (endpoints). nginx workers cannot share connections, so with 32 workers, a host
--- could hold 32 idle connections to each peer. Of the connections that have been idle for a while, this module keeps one per peer
+-- could hold 32 idle connections to each peer. Of the connections that have been idle for a while, this module spares a few per peer
 -- until upstreamKeepAlive.timeout, and closes the others.
 local timer_scan = require "headgate.upstream.timer_scan"
 
 local _M = {}
 
 local TICKS_PER_SCAN = 5
--- A connection is surplus after this share of its idle timeout: 4 s of the default 60 s.
+-- A connection is surplus after this share of its idle timeout: 4 s of 60 s.
 local SURPLUS_AFTER_SHARE = 1 / 15
+-- The workers divide this many connections to each peer, so that a browser's six parallel requests find one in whichever worker they
+-- arrive. If that leaves less than one for each, a request would rarely find one, and all workers together keep only one.
+local SPARED_PER_PEER = 16
 
 --- @treturn function to be called once a second; it may yield
 function _M.new(deps)
@@ -16,10 +19,17 @@ function _M.new(deps)
     -- request uses the connection. Each scan fills a new table, so that connections that are gone are forgotten.
     local first_ms_left = {}
     local previous_ms_left = {}
+    local spared_by_address = {} -- how many connections the current scan has spared
 
-    --- The first connection that any worker passes to this function is registered in the dict, and is kept. All others are surplus.
     local function is_surplus(idle)
-        local key = "idle/" .. deps.connections.remote_address(idle.connection)
+        local address = deps.connections.remote_address(idle.connection)
+        local share_of_worker = math.floor(SPARED_PER_PEER / deps.worker.count())
+        if share_of_worker > 0 then
+            spared_by_address[address] = (spared_by_address[address] or 0) + 1
+            return spared_by_address[address] > share_of_worker
+        end
+        -- The first connection that any worker registers in the dict is kept.
+        local key = "idle/" .. address
         -- The entry expires together with the connection.
         deps.dict:safe_add(key, idle.id, idle.ms_left / 1000)
         local kept_id = deps.dict:get(key)
@@ -43,6 +53,7 @@ function _M.new(deps)
         if not from then
             previous_ms_left = first_ms_left
             first_ms_left = {}
+            spared_by_address = {}
         end
         return deps.connections.list_idle(from, limit)
     end

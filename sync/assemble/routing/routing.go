@@ -88,6 +88,7 @@ func Settings(c config.Config) model.Settings {
 		NoTLSRedirectPrefixes: c.NoTLSRedirectLocations,
 		GuardLoosePaths:       c.GuardLoosePaths,
 		GuardSameService:      !c.GuardLoosePaths && !c.IsExplicitDefault(config.GuardLoosePathsKey),
+		HealthPath:            len(c.Publish.Hosts) > 0,
 		RequestMetrics:        c.Metrics.CountsRequests(),
 		Tracing:               c.Tracing.Sampling(),
 		ACME:                  c.ACME.Enabled(),
@@ -199,7 +200,7 @@ func VIPs(v config.VIP) []netip.Addr {
 
 func publicAddresses(c config.Config) []netip.Addr {
 	var all []netip.Addr
-	for _, text := range slices.Concat(c.Publish.Addresses, classAddresses(c), c.Gossip.Peers) {
+	for _, text := range slices.Concat(c.Publish.All(), classAddresses(c), c.Gossip.Peers) {
 		if addrPort, err := netip.ParseAddrPort(text); err == nil {
 			all = append(all, addrPort.Addr())
 		} else if address, err := netip.ParseAddr(text); err == nil {

@@ -18,6 +18,9 @@ func withStreamOptions(c config.Config, options compose.Options) compose.Options
 			WaitsForStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "", InGroup: c.InGroup(),
 		}
 		options.DirectReturn = lb.DirectReturn
+		if lb.OnHosts {
+			options.OnHosts.Published, options.OnHosts.Local = c.Publish.IPs(), c.Publish.IPs() // The daemon knows Local better.
+		}
 		for _, p := range lb.Pools {
 			options.Addresses.Pools = append(options.Addresses.Pools, p.Parsed())
 		}

@@ -89,11 +89,15 @@ func (r *Reader) readOnce() (State, error) {
 	builder.addAddresses(addresses)
 	r.routeCount = 0
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		// The empty filter lists all routes of the main table.
-		err := r.Netlink.RouteListFilteredIter(family, &netlink.Route{}, 0, func(route netlink.Route) bool {
+		rules, _ := r.Netlink.RuleList(family) // A kernel without policy routing has only the main table.
+		earlierTables := tablesBeforeMain(rules)
+		allTables := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
+		err := r.Netlink.RouteListFilteredIter(family, allTables, netlink.RT_FILTER_TABLE, func(route netlink.Route) bool {
 			realtime.Yield()
-			r.routeCount++
-			builder.addRoute(route)
+			if route.Table == unix.RT_TABLE_MAIN || isUsedBeforeMain(route, earlierTables) {
+				r.routeCount++
+				builder.addRoute(route)
+			}
 			return true
 		})
 		if err != nil {

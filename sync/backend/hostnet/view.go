@@ -24,7 +24,11 @@ func newStateBuilder(links []netlink.Link, vips map[netip.Addr]bool) *stateBuild
 	builder := &stateBuilder{State: State{Links: map[int]netlink.Link{}}, vips: vips, sourcesByLinkIndex: map[int][]netip.Addr{}}
 	for _, l := range links {
 		builder.Links[l.Attrs().Index] = l
+		if l.Attrs().EncapType == "none" {
+			builder.Tunnels = append(builder.Tunnels, l.Attrs().Name)
+		}
 	}
+	slices.Sort(builder.Tunnels)
 	return builder
 }
 
@@ -92,6 +96,9 @@ func (builder *stateBuilder) addForeignRoute(to netip.Prefix, kernelRoute netlin
 	foreign := reach.ForeignRoute{
 		To: to, Via: Addr(kernelRoute.Gw), Protocol: kernelRoute.Protocol.String(), Metric: kernelRoute.Priority,
 		Discards: kernelRoute.Type != unix.RTN_UNICAST,
+	}
+	if kernelRoute.Table != unix.RT_TABLE_MAIN {
+		foreign.Table = kernelRoute.Table
 	}
 	if via, ok := kernelRoute.Via.(*netlink.Via); ok { // a gateway of the other family (RFC 8950)
 		foreign.Via = Addr(via.Addr)
@@ -166,6 +173,7 @@ func (builder *stateBuilder) sourceAddress(foreign reach.ForeignRoute, kernelRou
 }
 
 func (builder *stateBuilder) sortedState() State {
+	builder.dropHiddenRoutes()
 	slices.SortFunc(builder.Addresses, netip.Addr.Compare)
 	builder.Addresses = slices.Compact(builder.Addresses)
 	slices.SortFunc(builder.Networks, func(a, b reach.Network) int {

@@ -18,19 +18,25 @@ import (
 // about the network.
 const inconclusive reach.Outcome = ""
 
-func connect(ctx context.Context, target netip.AddrPort, timeout time.Duration) reach.Outcome {
-	return connectFrom(ctx, netip.Addr{}, target, timeout)
+func connect(ctx context.Context, target netip.AddrPort, timeout time.Duration) (outcome reach.Outcome, roundTrip time.Duration) {
+	return measureFrom(ctx, netip.Addr{}, target, timeout)
+}
+
+func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, timeout time.Duration) reach.Outcome {
+	outcome, _ := measureFrom(ctx, source, target, timeout)
+	return outcome
 }
 
 // Probe tests one port. conclusive is false if the attempt was cancelled or lacked local resources.
 func Probe(ctx context.Context, target netip.AddrPort, timeout time.Duration) (outcome reach.Outcome, conclusive bool) {
-	outcome = connect(ctx, target, timeout)
+	outcome, _ = connect(ctx, target, timeout)
 	return outcome, outcome != inconclusive
 }
 
-// connectFrom begins a TCP handshake, resets it, and classifies the result. The kernel enforces the timeout (TCP_USER_TIMEOUT),
-// so a reply that arrived in time still counts if this process got no CPU time for a while.
-func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, timeout time.Duration) reach.Outcome {
+// measureFrom begins a TCP handshake, resets it, and classifies the result. The kernel enforces the timeout (TCP_USER_TIMEOUT),
+// so a reply that arrived in time still counts if this process got no CPU time for a while. It also measures the round trip, which is 0
+// unless the target has accepted the connection.
+func measureFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, timeout time.Duration) (reach.Outcome, time.Duration) {
 	const backstop = 10 * time.Second // extra time after which Go's own timeout applies
 	// After a failed dial, the dialer closes its socket. This variable holds a duplicate, which receivedTCPSegment can still inspect.
 	socket := -1
@@ -52,12 +58,21 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 	if socket >= 0 {
 		defer func() { _ = unix.Close(socket) }()
 	}
+	if err != nil {
+		return classifyFailure(ctx, err, source, socket), 0
+	}
+	_ = conn.Close() // nothing was written
+	info, err := unix.GetsockoptTCPInfo(socket, unix.IPPROTO_TCP, unix.TCP_INFO)
+	if err != nil {
+		return reach.ProbeConnected, 0
+	}
+	return reach.ProbeConnected, time.Duration(info.Rtt) * time.Microsecond
+}
+
+func classifyFailure(ctx context.Context, err error, source netip.Addr, socket int) reach.Outcome {
 	var failure net.Error
 	cannotBind := errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EADDRINUSE)
 	switch {
-	case err == nil:
-		_ = conn.Close() // nothing was written
-		return reach.ProbeConnected
 	case ctx.Err() != nil, errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE), errors.Is(err, unix.ENOMEM), errors.Is(err, unix.ENOBUFS):
 		return inconclusive
 	case source.IsValid() && cannotBind:

@@ -41,7 +41,7 @@ const (
 // A Prober is safe for concurrent use.
 type Prober struct {
 	config  Config
-	connect func(context.Context, netip.AddrPort, time.Duration) reach.Outcome
+	connect func(context.Context, netip.AddrPort, time.Duration) (outcome reach.Outcome, roundTrip time.Duration)
 	wake    chan struct{} // capacity 1: the queue has grown, or a round has ended
 
 	mu      sync.Mutex // guards the fields below, and all entries
@@ -140,8 +140,8 @@ func (p *Prober) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if e, targets := p.dequeue(); e != nil {
 			rounds.Go(func() {
-				attempts := p.runRound(ctx, targets)
-				changed := p.finishRound(e, attempts)
+				attempts, roundTrip := p.runRound(ctx, targets)
+				changed := p.finishRound(e, attempts, roundTrip)
 				if changed {
 					p.config.Changed()
 				}
@@ -191,14 +191,17 @@ func (p *Prober) dequeue() (*entry, []netip.AddrPort) {
 }
 
 // runRound connects to all targets in parallel, and returns the conclusive attempts. The result is nil if the whole round is inconclusive.
-func (p *Prober) runRound(ctx context.Context, targets []netip.AddrPort) []reach.Attempt {
+// roundTrip is the shortest one, or 0 if none was measured.
+func (p *Prober) runRound(ctx context.Context, targets []netip.AddrPort) (_ []reach.Attempt, roundTrip time.Duration) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	attempts := make([]reach.Attempt, len(targets))
+	roundTrips := make([]time.Duration, len(targets))
 	var wg sync.WaitGroup
 	for i, target := range targets {
 		wg.Go(func() {
-			attempts[i] = reach.Attempt{Target: target, Outcome: p.connect(ctx, target, p.config.Timeout)}
+			attempts[i].Target = target
+			attempts[i].Outcome, roundTrips[i] = p.connect(ctx, target, p.config.Timeout)
 			if attempts[i].Outcome == reach.ProbeConnected {
 				time.AfterFunc(stragglerGrace, cancel)
 			}
@@ -208,12 +211,15 @@ func (p *Prober) runRound(ctx context.Context, targets []netip.AddrPort) []reach
 	attempts = slices.DeleteFunc(attempts, func(a reach.Attempt) bool { return a.Outcome == inconclusive })
 	someWereInconclusive := len(attempts) < len(targets)
 	if someWereInconclusive && !slices.ContainsFunc(attempts, succeeded) {
-		return nil // The target of an inconclusive attempt might have responded, so the round must not count as a failure.
+		return nil, 0 // The target of an inconclusive attempt might have responded, so the round must not count as a failure.
 	}
-	return attempts
+	if measured := slices.DeleteFunc(roundTrips, func(d time.Duration) bool { return d == 0 }); len(measured) > 0 {
+		roundTrip = slices.Min(measured)
+	}
+	return attempts, roundTrip
 }
 
-func (p *Prober) finishRound(e *entry, attempts []reach.Attempt) bool {
+func (p *Prober) finishRound(e *entry, attempts []reach.Attempt, roundTrip time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.running--
@@ -223,6 +229,7 @@ func (p *Prober) finishRound(e *entry, attempts []reach.Attempt) bool {
 	}
 	before := e.verdict.Probe
 	wait := e.recordRound(attempts, p.config)
+	e.recordRoundTrip(roundTrip)
 	e.busy = false
 	if e.rerunRequested {
 		wait = 0
@@ -232,7 +239,7 @@ func (p *Prober) finishRound(e *entry, attempts []reach.Attempt) bool {
 		defer p.mu.Unlock()
 		p.enqueue(e)
 	})
-	if before.Up == e.Up && slices.Equal(before.Attempts, e.Attempts) {
+	if before.Up == e.Up && before.IsDistant == e.IsDistant && slices.Equal(before.Attempts, e.Attempts) {
 		return false
 	}
 	p.results = nil

@@ -92,6 +92,14 @@ func (m *Manager) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
+// Host returns the host's network, which is empty if it cannot be read.
+func (m *Manager) Host() reach.Host {
+	if m.hostWatcherErr != nil {
+		return reach.Host{}
+	}
+	return m.hostWatcher.Host()
+}
+
 // Changed signals that Plan should be called again.
 func (m *Manager) Changed() <-chan struct{} { return m.changed }
 

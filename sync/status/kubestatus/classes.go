@@ -29,9 +29,9 @@ func (w *Writer) addressesOf(class string) []networkingv1.IngressLoadBalancerIng
 // The caller must hold w.mu.
 func (w *Writer) areOurAddresses(status []networkingv1.IngressLoadBalancerIngress) bool {
 	for _, classAddresses := range w.classAddresses {
-		if sameAddresses(status, classAddresses) {
+		if w.hosts.isPartOf(status, classAddresses) {
 			return true
 		}
 	}
-	return len(status) > 0 && sameAddresses(status, w.addresses)
+	return w.hosts.isPartOf(status, w.addresses)
 }

@@ -60,7 +60,7 @@ type trackedEvent struct {
 // The leader may not see these problems: each host probes from its own IP and from the load balancer IPs that it holds, so a pod can be
 // unreachable from only one host.
 func (e *trackedEvent) isHostSpecific() bool {
-	return e.problemReason == problem.PodsBlocked || e.problemReason == problem.PodsSilent
+	return e.problemReason == problem.PodsBlocked || e.problemReason == problem.PodsSilent || e.problemReason == problem.PortTaken
 }
 
 // eventTracker tracks the Events that should exist. Every host runs one, although mostly only the leader writes. An Event's name is

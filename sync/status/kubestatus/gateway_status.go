@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/gatewayapi"
@@ -106,6 +107,8 @@ func (g *gatewayWriter) updateStatus(
 	isOurClass := want != nil && item.kind == gatewayapi.KindGatewayClass
 	if want != nil {
 		history.wasOurs = true
+		valueOf := func(a gatewayv1.GatewayStatusAddress) string { return a.Value }
+		want.Addresses = withoutWithdrawn(g.currentHosts(), want.Addresses, have.Addresses, valueOf)
 	} else {
 		// headgate does not serve the object, so it withdraws its part of the status, if there is one. While Gateways or GatewayClasses
 		// cannot be read, the status is left alone, because the object may still belong to headgate.

@@ -101,8 +101,8 @@ func (w *Writer) ingressStatusJobs(d *Desired, tracker *writeTracker) []job {
 			continue
 		}
 		delete(tracker.patchedIngressVersions, ingress.UID)
-		wanted := w.addressesOf(d.Classes[ingress.Key])
 		current := ingress.StatusAddresses
+		wanted := withoutWithdrawn(w.hosts, w.addressesOf(d.Classes[ingress.Key]), current, textOfEntry)
 		if isServed && len(wanted) > 0 {
 			if !sameAddresses(current, wanted) {
 				jobs = append(jobs, w.statusJob(ingress, wanted, tracker))

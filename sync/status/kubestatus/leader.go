@@ -67,12 +67,17 @@ func (w *Writer) runElection(ctx context.Context) {
 	releaseCtx, cancel := grace.After(ctx, releaseGrace)
 	defer cancel()
 	for ctx.Err() == nil {
+		electionCtx, endElection := context.WithCancel(ctx)
+		w.mu.Lock()
+		w.restartElection = endElection
+		w.mu.Unlock()
 		elector, err := w.newElector(releaseCtx.Done())
 		if err != nil {
 			// This cannot happen, because New has validated the same configuration.
 			panic(fmt.Sprintf("leader election: %v", err))
 		}
-		elector.Run(ctx)
+		elector.Run(electionCtx)
+		endElection()
 		if ctx.Err() == nil { // Without a shutdown, Run returns only if this host has lost the Lease.
 			w.leader.markLost()
 		}
@@ -103,6 +108,9 @@ func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElect
 	config := electionConfig(w.config, w.annotateLease, w.logLeaseAccess)
 	config.Lock = abortableLock{config.Lock, giveUp}
 	config.ReleaseOnCancel = true
+	if len(w.currentHosts().Addresses) > 0 {
+		config.LeaseDuration, config.RenewDeadline, config.RetryPeriod = config.LeaseDuration/2, config.RenewDeadline/2, config.RetryPeriod/2
+	}
 	config.Callbacks = leaderelection.LeaderCallbacks{
 		OnStartedLeading: func(ctx context.Context) {
 			w.mu.Lock()

@@ -52,7 +52,7 @@ func (w *Writer) recordServiceWrite(uid string, addresses, directReturn []netip.
 // The caller must hold w.mu.
 func (w *Writer) nextWriteTime(service *snapshot.Service, addresses, directReturn []netip.Addr) time.Time {
 	r := w.rewrites[service.UID]
-	if !r.matches(addresses, directReturn) || r.count < undelayedWrites {
+	if !r.matches(addresses, directReturn) || r.count < undelayedWrites || len(addresses) == 0 {
 		return time.Time{}
 	}
 	other := "another controller"

@@ -25,6 +25,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/flowcontrol"
 
+	"headgate/gateway/compose"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/ipam"
 	"headgate/gateway/problem"
@@ -54,6 +55,8 @@ type Config struct {
 	Programmed func(context.Context, programmed.Request) programmed.Response
 	// Addresses are the IP addresses and DNS names to publish in the status of Ingresses. If there are none, that status is left unchanged.
 	Addresses []string
+	// HostAddresses are those of Addresses that follow their hosts; see SetHosts.
+	HostAddresses []string
 	// ClassAddresses overrides Addresses for individual IngressClasses, by class name.
 	ClassAddresses map[string][]string
 	// ClearOnStop removes the addresses when the last host stops. By default they stay, so that DNS records derived from them survive a
@@ -64,6 +67,7 @@ type Config struct {
 	// Identity names this process in the election. The default is the hostname with a random suffix.
 	Identity string
 	// LeaseDuration, RenewDeadline and RetryPeriod configure client-go's leader election. The defaults are 30 s, 20 s and 4 s.
+	// They are halved while there are HostAddresses, because the address of a dead leader stays until another host has the Lease.
 	LeaseDuration, RenewDeadline, RetryPeriod time.Duration
 	Logger                                    *slog.Logger
 }
@@ -79,6 +83,8 @@ type Desired struct {
 	// AddressAllocations are the addresses that have been allocated to LoadBalancer Services. An ipam.Lease is unrelated to
 	// the election Lease.
 	AddressAllocations []ipam.Lease
+	// ServicesOnHosts are the LoadBalancer Services that get the hosts' own addresses instead.
+	ServicesOnHosts []compose.ServiceOnHosts
 	// FreedAddresses records which object last had each released address. It is stored on the election Lease too, so that a Service that is
 	// deleted and created again gets its old address back on every host.
 	FreedAddresses ipam.History
@@ -114,6 +120,8 @@ type Writer struct {
 
 	mu              sync.Mutex // guards the fields below
 	addresses       []networkingv1.IngressLoadBalancerIngress
+	hosts           Hosts
+	restartElection context.CancelFunc // nil before the first election
 	clearOnStop     bool
 	servedHistory   servedHistory
 	trackedEvents   *eventTracker
@@ -155,6 +163,7 @@ func New(config Config) (*Writer, error) {
 	const eventWritesPerSecond, eventWriteBurst = 10, 50
 	w := &Writer{
 		config: config, log: config.Logger, addresses: addresses, classAddresses: classAddresses, clearOnStop: config.ClearOnStop,
+		hosts:           Hosts{Addresses: statesOf(config.HostAddresses, nil)},
 		wake:            make(chan struct{}, 1),
 		statusLimiter:   flowcontrol.NewTokenBucketRateLimiter(statusWritesPerSecond, statusWriteBurst),
 		eventLimiter:    flowcontrol.NewTokenBucketRateLimiter(eventWritesPerSecond, eventWriteBurst),
@@ -229,6 +238,7 @@ func onlyEndpointsChanged(before, after *Desired) bool {
 		return false
 	}
 	return sorted.SameSlice(before.AddressAllocations, after.AddressAllocations) &&
+		sorted.SameSlice(before.ServicesOnHosts, after.ServicesOnHosts) &&
 		maps.EqualFunc(before.DirectReturnAddresses, after.DirectReturnAddresses, slices.Equal)
 }
 
@@ -258,8 +268,9 @@ func (w *Writer) setGatewayProblem(gateway snapshot.Key, p problem.Problem) {
 
 // Publishing holds the settings of Config that can be changed while a Writer runs.
 type Publishing struct {
-	Addresses   []string // if this becomes empty, addresses that are already published stay
-	ClearOnStop bool
+	Addresses     []string // if this becomes empty, addresses that are already published stay
+	HostAddresses []string
+	ClearOnStop   bool
 }
 
 // Publish changes the published addresses and ClearOnStop. If an address is invalid, it returns an error and changes nothing.
@@ -270,6 +281,10 @@ func (w *Writer) Publish(p Publishing) error {
 	}
 	w.mu.Lock()
 	w.addresses = addresses
+	if changesLeaseTimes := (len(p.HostAddresses) > 0) != (len(w.hosts.Addresses) > 0); changesLeaseTimes && w.restartElection != nil {
+		w.restartElection()
+	}
+	w.hosts.Addresses = statesOf(p.HostAddresses, w.hosts.Addresses)
 	w.ingressesUpToDate = false
 	w.clearOnStop = p.ClearOnStop
 	w.mu.Unlock()

@@ -61,6 +61,7 @@ type Options struct {
 	ErrorBackend snapshot.Key     `json:"ErrorBackend"`
 	Listeners    []model.Listener `json:"Listeners"`
 	Addresses    ipam.Config      `json:"Addresses"`
+	OnHosts      OnHosts          `json:"OnHosts,omitzero"`
 	// HostPorts are in use on the edge hosts' own addresses, so objects cannot listen on them there.
 	HostPorts []HostPort `json:"HostPorts"`
 	// DirectReturn makes direct server return the default for load balancers with externalTrafficPolicy: Local.
@@ -148,6 +149,14 @@ const (
 	transferTimeout = 60 * time.Second
 	triesPerRequest = 3
 )
+
+// OnHosts has the addresses for LoadBalancer Services that use the hosts' own addresses. The zero value turns that off.
+type OnHosts struct {
+	// Published are the addresses of all hosts, as clients see them.
+	Published []netip.Addr `json:"Published"`
+	// Local are the addresses at which their packets arrive on this host. With 1:1 NAT, they are not among Published.
+	Local []netip.Addr `json:"Local"`
+}
 
 // HostPort is a port that the edge hosts need on their own addresses.
 type HostPort struct {

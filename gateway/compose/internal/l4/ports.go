@@ -30,7 +30,7 @@ func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []
 	case claim.OnHTTPS:
 		return s.httpsListeners(requested.Class)
 	case claim.OnAllocated:
-		addresses = ipam.IPsOf(s.addressesByOwner[entry.Served.Key()])
+		addresses = append(ipam.IPsOf(s.addressesByOwner[entry.Served.Key()]), s.placement.AddressesOnHosts[entry.Served.Key()]...)
 	case claim.OnListeners:
 		addresses = s.listenerAddresses(entry, requested)
 	case claim.OnGateway: // Nothing to do: addRouteStreams gives a Gateway API route the addresses of its listener.
@@ -96,33 +96,40 @@ func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stre
 }
 
 func (s *streamBuild) portIsFree(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
-	return s.isFreeOfOlderStreams(entry, requested, stream) &&
+	return (!s.isOnHosts(entry) || s.isFreeOfHostPorts(entry, requested, stream)) &&
+		s.isFreeOfOlderStreams(entry, requested, stream) &&
 		s.isFreeOfGatewayListeners(entry, requested, stream) &&
 		s.isFreeOfHTTPListeners(entry, requested, stream)
 }
 
-func (s *streamBuild) isOnPoolAddress(requested *claim.Stream, stream *model.Stream) bool {
-	return requested.On == claim.OnAllocated && !slices.Contains(s.Options.VIPs, stream.Address.Addr())
+func (s *streamBuild) isOnPoolAddress(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
+	return requested.On == claim.OnAllocated && !s.isOnHosts(entry) && !slices.Contains(s.Options.VIPs, stream.Address.Addr())
 }
 
-func (s *streamBuild) olderStreamOnPort(requested *claim.Stream, stream *model.Stream) *model.Stream {
+func (s *streamBuild) olderStreamOnPort(entry *core.Entry, requested *claim.Stream, stream *model.Stream) *model.Stream {
 	key := keyOfStream(stream)
 	if older := s.byKey[key]; older != nil {
 		return older
 	}
-	// A new stream on a VIP also conflicts with an older stream on 0.0.0.0 or ::, so it needs a second lookup.
-	isServiceOnVIP := requested.On == claim.OnAllocated && !s.isOnPoolAddress(requested, stream)
+	key.address = wildcardOf(stream.Address)
+	// An older Service on the hosts' addresses has the port even if this host cannot serve it. A Service does not conflict with itself
+	// if the host has several addresses.
+	if older := s.winnersOnHosts[key]; older != nil && (s.isOnHosts(entry) || stream.Address == key.address) {
+		if older.Kind != stream.Kind || older.Namespace != stream.Namespace || older.Name != stream.Name {
+			return older
+		}
+	}
+	// A new stream on an address of the hosts also conflicts with an older stream on 0.0.0.0 or ::.
+	isServiceOffPools := requested.On == claim.OnAllocated && !s.isOnPoolAddress(entry, requested, stream)
 	isConfigMapEntryOnVIP := requested.On == claim.OnListeners && requested.Class != "" // A class's dedicated addresses are always VIPs.
-	if !isServiceOnVIP && !isConfigMapEntryOnVIP {
+	if !isServiceOffPools && !isConfigMapEntryOnVIP {
 		return nil
 	}
-	unspecified := netip.PrefixFrom(stream.Address.Addr(), 0).Masked().Addr() // Masking with /0 gives 0.0.0.0 or ::.
-	key.address = netip.AddrPortFrom(unspecified, requested.Port)
 	return s.byKey[key]
 }
 
 func (s *streamBuild) isFreeOfOlderStreams(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
-	owner := s.olderStreamOnPort(requested, stream)
+	owner := s.olderStreamOnPort(entry, requested, stream)
 	if owner == nil {
 		return true
 	}
@@ -151,7 +158,7 @@ func (s *streamBuild) isFreeOfGatewayListeners(entry *core.Entry, requested *cla
 		return true
 	}
 	// Listeners on 0.0.0.0 and :: do not cover pool addresses, so the search must know whether the stream is on a pool address.
-	owner := s.placement.Gateways.Slots.DescribeListenerAt(stream, s.isOnPoolAddress(requested, stream))
+	owner := s.placement.Gateways.Slots.DescribeListenerAt(stream, s.isOnPoolAddress(entry, requested, stream))
 	if owner == "" {
 		return true
 	}
@@ -164,7 +171,7 @@ func (s *streamBuild) isFreeOfHTTPListeners(entry *core.Entry, requested *claim.
 	if requested.On == claim.OnHTTPS {
 		return true // TLS passthrough shares the HTTPS port by design.
 	}
-	onPoolAddress := s.isOnPoolAddress(requested, stream)
+	onPoolAddress := s.isOnPoolAddress(entry, requested, stream)
 	if onPoolAddress && stream.KernelCanForward() {
 		return true // The kernel takes these packets before any listener sees them.
 	}

@@ -32,6 +32,7 @@ type collectedStreams struct {
 	usedUpstreams        map[upstream.Ref]struct{}
 	services             map[snapshot.Key]struct{} // the Services that were looked up, even if they do not exist
 	directReturnRequests []*directRequest
+	onHosts              OnHosts
 }
 
 // Two streams with the same key conflict.
@@ -50,6 +51,7 @@ type streamBuild struct {
 	*Stage
 	collectedStreams
 	addressesByOwner map[claim.Key][]model.ServiceAddress
+	winnersOnHosts   map[streamKey]*model.Stream // the ports of Services on the hosts' addresses, by their wildcard address
 	usageByNamespace map[string]streamUsage
 	routeSlots       map[RouteSlot]*core.Entry
 	lowestTiers      map[model.ListenerID]tierHolder // the route that wins the hostname of each TLS listener
@@ -71,6 +73,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	build := &streamBuild{
 		Stage:            st,
 		addressesByOwner: map[claim.Key][]model.ServiceAddress{},
+		winnersOnHosts:   map[streamKey]*model.Stream{},
 		usageByNamespace: map[string]streamUsage{},
 		routeSlots:       map[RouteSlot]*core.Entry{},
 		collectedStreams: collectedStreams{
@@ -78,6 +81,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 			needsEndpoints: map[streamKey]bool{},
 			usedUpstreams:  map[upstream.Ref]struct{}{},
 			services:       map[snapshot.Key]struct{}{},
+			onHosts:        OnHosts{Refused: map[netip.AddrPort]string{}},
 		},
 	}
 	for _, lease := range st.placement.Leases {
@@ -86,6 +90,11 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	build.findLowestTiers(entries)
 	for _, entry := range entries {
 		if entry.Served == nil {
+			continue
+		}
+		if build.isOnHosts(entry) {
+			build.beginServiceOnHosts(entry)
+			build.addStreamsOfObject(entry)
 			continue
 		}
 		build.addStreamsOfObject(entry)
@@ -177,7 +186,7 @@ func (s *streamBuild) addStreamsOfPort(entry *core.Entry, requested *claim.Strea
 			continue
 		}
 		withinQuota := s.chargeQuota(entry, &stream)
-		if !withinQuota {
+		if !withinQuota || s.isOnHosts(entry) && !s.winPortOnHosts(entry, requested, &stream) {
 			continue
 		}
 		// If the backend is unusable or the object must fail closed, the stream gets no upstream. It then keeps its port, but refuses

@@ -37,7 +37,7 @@ func (st *Stage) AllocateAddresses() {
 	}
 	metalLB := ipam.WithMetalLB(input.Pools, current, input.MetalLBNamespace)
 	input.Pools = metalLB.Pools
-	st.collectAddressRequests(&input)
+	keptOffHosts := st.collectAddressRequests(&input)
 	// The history of freed addresses lets a deleted and recreated object get its former address back. But two edge hosts may have different
 	// histories, and would then choose different addresses. That is harmless only if every host serves the address in the object's status
 	// instead of its own choice, which is what WaitsForStatus means.
@@ -57,12 +57,15 @@ func (st *Stage) AllocateAddresses() {
 	}
 	st.Leases = leases
 	st.MetalLB = metalLB
-	problems = st.applyLeases(leases, problems)
+	problems = st.applyLeases(leases, explainKeptOffHosts(problems, keptOffHosts))
 	st.AllProblems.Replace("addresses", "", append(problems, metalLB.Problems...))
 	st.updateServiceAddresses(leases)
 }
 
-func (st *Stage) collectAddressRequests(input *ipam.Input) {
+// keptOffHosts says why a Service needs a pool although loadBalancer.onHosts is set.
+func (st *Stage) collectAddressRequests(input *ipam.Input) (keptOffHosts map[claim.Key]string) {
+	keptOffHosts = map[claim.Key]string{}
+	st.AddressesOnHosts = map[claim.Key][]netip.Addr{}
 	st.Gateways.Sites = map[claim.Key]*site{}
 	for _, e := range slices.SortedFunc(maps.Keys(st.Inputs.WithStreams), core.CompareAge) {
 		if e.Parsed.Addresses == nil {
@@ -76,9 +79,12 @@ func (st *Stage) collectAddressRequests(input *ipam.Input) {
 		case e.Parsed.Gateway != nil:
 			st.chooseSite(e, input)
 		default:
-			input.Claims = append(input.Claims, e.Parsed.Claim)
+			if why := st.placeService(e.Parsed.Claim, input); why != "" {
+				keptOffHosts[e.Parsed.Key()] = why
+			}
 		}
 	}
+	return keptOffHosts
 }
 
 func (st *Stage) updateServiceAddresses(leases []ipam.Lease) {
@@ -97,8 +103,6 @@ func (st *Stage) updateServiceAddresses(leases []ipam.Lease) {
 	}
 }
 
-const ownerEdgeHost = "an edge host"
-
 // reservedAddresses returns the addresses that must never be assigned, even if a pool includes them, each with its owner.
 func (st *Stage) reservedAddresses() map[netip.Addr]string {
 	options := &st.Options
@@ -108,7 +112,7 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 			owners[a] = owner
 		}
 	}
-	reserve(ownerEdgeHost, options.OwnAddresses...)
+	reserve(ipam.EdgeHost, options.OwnAddresses...)
 	// OwnAddresses lists all addresses on this host's interfaces. While this host serves a leased address such as 192.0.2.20, that address is
 	// among them, although it belongs to its pool. So remove its reservation again.
 	//
@@ -125,7 +129,7 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 			delete(owners, a)
 		}
 	}
-	reserve(ownerEdgeHost, slices.Concat(options.EdgeAddresses, options.PublicAddresses)...)
+	reserve(ipam.EdgeHost, slices.Concat(options.EdgeAddresses, options.PublicAddresses)...)
 	reserve(ipam.APIServer, options.APIServers...)
 	for _, endpoint := range options.ControlPlane.Endpoints {
 		reserve("the control plane", options.ControlPlane.VIP, endpoint.Addr())

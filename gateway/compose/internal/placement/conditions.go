@@ -26,6 +26,7 @@ type portUser struct {
 	site      *site
 	streams   []claim.Stream
 	allocated []netip.Addr
+	onHosts   bool // allocated has the hosts' own addresses
 }
 
 func (st *Stage) ingressHasCustomTLS() bool { return len(st.ingresses.HostTLS().Servers) > 0 }
@@ -44,7 +45,9 @@ func (st *Stage) currentConditions() conditions {
 		if gatewaySite := st.Gateways.Sites[key]; gatewaySite != nil {
 			c.users = append(c.users, portUser{key: key, site: gatewaySite})
 		} else if e.Served != nil && slices.ContainsFunc(e.Served.Streams, needsOwnPort) {
-			c.users = append(c.users, portUser{key: key, streams: e.Served.Streams, allocated: ipam.IPsOf(served[key])})
+			local, onHosts := st.AddressesOnHosts[key]
+			allocated := append(ipam.IPsOf(served[key]), local...)
+			c.users = append(c.users, portUser{key: key, streams: e.Served.Streams, allocated: allocated, onHosts: onHosts})
 		}
 	}
 	return c

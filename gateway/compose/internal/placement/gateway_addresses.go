@@ -115,7 +115,7 @@ func (st *Stage) useWantedHostAddresses(chosen *site, wanted []netip.Addr) {
 
 func (st *Stage) statusHasHostAddress(request *claim.Addresses, input *ipam.Input) bool {
 	return slices.ContainsFunc(request.Status.Addresses, func(a netip.Addr) bool {
-		isReservedForHost := input.Reserved[a] == ownerEdgeHost
+		isReservedForHost := input.Reserved[a] == ipam.EdgeHost
 		return st.isListenOrPublicAddress(a) || isReservedForHost
 	})
 }

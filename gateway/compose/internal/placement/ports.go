@@ -159,7 +159,7 @@ func (g *gatewayBuild) reserveStreams(user portUser) {
 		}
 		socketAddresses := g.addressesAt(&site{onAllListeners: isPortMap, listenAddresses: user.allocated}, stream.Port)
 		for _, a := range socketAddresses {
-			isPoolAddress := isService && !g.isListenAddress(a.Addr())
+			isPoolAddress := isService && !user.onHosts && !g.isListenAddress(a.Addr())
 			if !isPoolAddress {
 				const dedicated = false
 				usedByOlderObject := len(g.Slots.overlapping(a, stream.Transport, dedicated)) > 0

@@ -3,6 +3,7 @@ package placement
 import (
 	"net/netip"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose/internal/attach"
 	"headgate/gateway/compose/internal/certs"
 	"headgate/gateway/compose/internal/core"
@@ -29,6 +30,8 @@ type Stage struct {
 	Leases           []ipam.Lease
 	ServiceAddresses []model.ServiceAddress
 	Freed            ipam.History
+	// AddressesOnHosts has the local addresses of each Service that uses the hosts' own addresses. Such a Service has no lease.
+	AddressesOnHosts map[claim.Key][]netip.Addr
 	// MetalLB holds all address pools, from MetalLB's objects and from the configuration.
 	MetalLB ipam.MetalLB
 	// localLeasedAddresses lists the addresses on this host's interfaces that come from current or recently ended leases.

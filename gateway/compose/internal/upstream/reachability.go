@@ -56,6 +56,11 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	added := u.addChosenPeers(backend, choice.Peers)
 	if u.needsShortConnectTimeout(choice, added) {
 		u.balancing.template.Reconnect = u.Options.ReconnectTimeout
+		// The round trip of a WAN can grow to many times its usual length at any moment, for example when an upload fills the home's uplink.
+		const distantFactor = 4
+		if u.Reachability.HasDistantPeer(choice.Peers) {
+			u.balancing.template.Reconnect *= distantFactor
+		}
 	}
 	u.adaptHealthCheck(choice, added)
 	if !u.viaClusterIP {

@@ -99,7 +99,7 @@ local function new_route_handler(deps)
     })
     local serve_request = request.new(context, {
         backend = backend_selector, guarded = guarded_routes, ambiguity = ambiguity_check,
-        settings = settings, report = worker_report, hang_up = deps.on_no_listener, trace = deps.begin_trace,
+        settings = settings, meta = meta, report = worker_report, hang_up = deps.on_no_listener, trace = deps.begin_trace,
         loose_screen = config.loose_paths and loose_screen.new(unrecorded_router, config.loose_paths),
         misdirected = config.passthrough and passthrough.misdirected,
     })

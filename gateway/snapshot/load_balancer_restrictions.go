@@ -1,14 +1,16 @@
-package framework
+package snapshot
 
 import (
+	"maps"
+	"slices"
 	"strings"
 
-	"headgate/gateway/snapshot"
 	"headgate/internal/lazyregexp"
 )
 
 // A live Service carries annotations of many tools, so only those count that are addressed to a load balancer or are named like access
-// control. Each of them may restrict clients, unless it is listed as harmless. A gap in these lists closes routes, and publishes none.
+// control. Each of them may restrict clients, unless it is listed as harmless. A gap in these lists keeps a Service private, and
+// publishes none.
 var (
 	balancerAnnotation = lazyregexp.New(`(?i)^service\.|load-?balanc|lb[./-]|` +
 		`^((beta\.)?cloud\.google\.com|networking\.gke\.io|yandex\.cloud|[\w.-]*\.(oraclecloud|civo|f5|vmware)\.com|[\w.-]*cloudscale\.ch)/|` +
@@ -44,14 +46,32 @@ var (
 		^[^=]*(src-ranges-policy=allow|mtls-frontend-mode=disabled|acl-status=off)$`), "|"))
 )
 
-// choosesNetwork adds to the daemon's list. The daemon honours a pool's name, but a converted Gateway gets an address of another pool.
-func choosesNetwork(name, value string) bool {
-	isForBalancer := AsksForAddress(name) || balancerAnnotation.MatchString(name) && !mayRestrictClients(name, value)
-	return snapshot.ChoosesNetwork(name, value) || isForBalancer && strings.EqualFold(value, "internal")
+// AsksForAddress reports whether an annotation is addressed to MetalLB, Cilium or kube-vip, or asks headgate for an address.
+func AsksForAddress(name string) bool {
+	return BelongsToOtherLoadBalancer(name) || name == ServicePrefix+"loadBalancerIPs"
 }
 
-func mayRestrictClients(name, value string) bool {
+// MayChooseNetwork is wider than ChoosesNetwork. It is for a Service that would lose its pool, and with it what the pool's name meant.
+func MayChooseNetwork(name, value string) bool {
+	isForBalancer := AsksForAddress(name) || balancerAnnotation.MatchString(name) && !MayRestrictClients(name, value)
+	return ChoosesNetwork(name, value) || isForBalancer && strings.EqualFold(value, "internal")
+}
+
+// MayRestrictClients reports whether another load balancer may limit a Service's clients because of an annotation.
+func MayRestrictClients(name, value string) bool {
 	isHarmless := AsksForAddress(name) || harmlessOwner.MatchString(name) || harmlessSetting.MatchString(name) ||
 		harmlessPair.MatchString(name+"="+value)
 	return balancerAnnotation.MatchString(name) && !isHarmless
+}
+
+// firstRestriction returns the first annotation that may keep a Service private, or "". Source ranges do not count, because headgate
+// enforces them.
+func firstRestriction(annotations map[string]string) string {
+	for _, name := range slices.Sorted(maps.Keys(annotations)) {
+		isEnforced := name == SourceRangesAnnotation || name == SourceRangesPolicy
+		if value := annotations[name]; !isEnforced && (MayChooseNetwork(name, value) || MayRestrictClients(name, value)) {
+			return name
+		}
+	}
+	return ""
 }
