@@ -70,6 +70,7 @@ func TestGoodVIPs(t *testing.T) {
 			want := Default()
 			c.set(&want)
 			got, err := Load(writeConfigFile(t, c.yaml), nil, SourceOptional)
+			want.MembersLackKey = got.MembersLackKey // That depends on the files of this machine.
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -253,6 +254,7 @@ func TestFormerKeysAsVariablesAndFlags(t *testing.T) {
 	want := Default()
 	want.Gossip.Cluster = "edge"
 	want.Gossip.Peers = []string{"a", "b"}
+	want.MembersLackKey = got.MembersLackKey // That depends on whether this machine has the default key file.
 	expectConfig(t, want, got)
 }
 

@@ -72,6 +72,9 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 	if currentYAML.CheckAnnouncementModes(next) != nil { // A VIP would change between ARP and BGP modes.
 		markBGPKeysForRestart(&report)
 	}
+	if next.ACME.Enabled() && next.InGroup() != rl.env.config.InGroup() { // ACME chooses at its start whether to ask other hosts.
+		report.Restart = append(report.Restart, "gossip.members")
+	}
 	rl.addRestartForPools(next, &report)
 	return report
 }

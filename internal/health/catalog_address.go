@@ -74,7 +74,7 @@ func addressKinds() []Kind {
 		},
 		{
 			Code: VIPRestartNeeded, Severity: Critical, Degrades: true, Topic: TopicVIP,
-			Meaning: "The VIP process was started before VIPs or pools were configured.",
+			Meaning: "The VIP process was started before VIPs, pools or members were configured.",
 			Remedy:  "systemctl restart headgate-vip",
 		},
 		{

@@ -53,6 +53,36 @@ func TestGeneratedConfigLoadsUnchanged(t *testing.T) {
 	}
 }
 
+func TestAGroupWithoutVIPsIsPassedOnByTheJoinString(t *testing.T) {
+	key := filepath.Join(t.TempDir(), "gossip.key")
+	secret, _, err := LoadOrCreateSecret(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	first, err := Answers{
+		Manifests: []string{"/m"}, KeyFile: key, OwnAddress: "10.99.0.1", Peers: []string{"10.99.0.2"}, MTU: 1420, OnHosts: true,
+		Published: []string{"e1=198.51.100.10", "e2=192.0.2.20"},
+	}.BuildConfig()
+	if err != nil {
+		t.Fatal(err)
+	}
+	invitation, err := ParseJoin(JoinFromConfig(first, secret).Reveal())
+	if err != nil {
+		t.Fatal(err)
+	}
+	second, err := Answers{Manifests: []string{"/m"}, KeyFile: key, OwnAddress: "10.99.0.2"}.BuildJoinConfig(invitation)
+	if err != nil {
+		t.Fatal(err)
+	}
+	loaded := writeAndLoad(t, second)
+	if diff := cmp.Diff(first, loaded, cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.AddrPort{}, netip.Prefix{})); diff != "" {
+		t.Error(diff)
+	}
+	if !loaded.InGroup() {
+		t.Error("the second host is in no group")
+	}
+}
+
 // The configuration of a joining host must load unchanged too, here with ports and an MTU that differ from the defaults. The host adds its
 // own address to the two peers that exampleJoin lists.
 func TestGeneratedJoinConfigLoadsUnchanged(t *testing.T) {
@@ -116,7 +146,7 @@ func TestInvalidAnswersAreRejected(t *testing.T) {
 	for wantError, answers := range map[string]Answers{
 		"no source of objects: give --kubeconfig":    {},
 		"vip.interface: no interface is set for":     {Kubeconfig: "/k", KeyFile: "/g", VIPs: []string{"192.0.2.10"}},
-		"edge hosts are named, but there is no VIP":  {Kubeconfig: "/k", KeyFile: "/g", Peers: []string{"10.0.0.12"}},
+		"is not HOST=ADDRESS":                        {Kubeconfig: "/k", KeyFile: "/g", Published: []string{"=192.0.2.1"}},
 		`vip.addresses[0]: "edge" is not an address`: {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"edge"}},
 		`gossip.group: "two words"`:                  {Kubeconfig: "/k", KeyFile: "/g", GroupName: "two words"},
 		`gossip.members[0]: "a b" is neither an addr`: {

@@ -30,12 +30,45 @@ func describe(h reach.Host) string {
 		text += fmt.Sprintln("network", n)
 	}
 	for _, r := range h.Routes {
-		text += fmt.Sprintln("route", r)
+		text += fmt.Sprintln("route", describeRoute(r))
 	}
 	for _, r := range h.DefaultRoutes {
-		text += fmt.Sprintln("default", r)
+		text += fmt.Sprintln("default", describeRoute(r))
 	}
 	return strings.ReplaceAll(text, "invalid IP", "-")
+}
+
+func describeRoute(r reach.ForeignRoute) string {
+	text := fmt.Sprintf("{%s %s %s %s %s %d %t}", r.To, r.Via, r.Interface, r.Source, r.Protocol, r.Metric, r.Discards)
+	if r.Table != 0 {
+		text += fmt.Sprint(" table ", r.Table)
+	}
+	return text
+}
+
+// Tailscale puts its routes into table 52, where they hide more specific ones of the main table.
+func TestATableBeforeMainIsRead(t *testing.T) {
+	lan, host := netns.NewLAN(t), netns.New(t)
+	lan.Join(t, host, "eth0")
+	ip := exec.Command("ip", "-batch", "-")
+	ip.Stderr, ip.Stdin = t.Output(), strings.NewReader(`address add 10.50.0.2/24 dev eth0
+		rule add priority 5270 lookup 52
+		route add 10.244.0.0/16 via 10.50.0.52 table 52
+		route add throw 10.7.0.0/16 table 52
+		route add 10.244.1.0/24 via 10.50.0.11
+		route add 10.8.0.0/16 via 10.50.0.53 table 53
+`)
+	var read reach.Host
+	err := host.Do(func() (err error) {
+		if err = ip.Run(); err == nil {
+			read, err = Read(nil)
+		}
+		return err
+	})
+	const want = "{10.244.0.0/16 10.50.0.52 eth0 10.50.0.2 boot 0 false} table 52"
+	if err != nil || len(read.Routes) != 1 || describeRoute(read.Routes[0]) != want {
+		t.Errorf("got %v and the error %v, want only %s", read.Routes, err, want)
+	}
 }
 
 // The Watcher must follow the addresses and routes of a network namespace. It must omit the virtual IPs (vips), and any network in which

@@ -39,16 +39,16 @@ func withTestProber(t *testing.T, test func(*testing.T, *testProber)) {
 		prober := &testProber{}
 		prober.outcome.Store(reach.ProbeConnected)
 		prober.Prober = New(Config{Changed: func() { prober.changes.Add(1) }})
-		prober.connect = func(ctx context.Context, target netip.AddrPort, timeout time.Duration) reach.Outcome {
+		prober.connect = func(ctx context.Context, target netip.AddrPort, timeout time.Duration) (reach.Outcome, time.Duration) {
 			prober.attempts.Add(1)
 			if target == pod {
-				return prober.outcome.Load().(reach.Outcome)
+				return prober.outcome.Load().(reach.Outcome), 0
 			}
 			select {
 			case <-ctx.Done():
-				return inconclusive
+				return inconclusive, 0
 			case <-time.After(timeout):
-				return reach.ProbeTimedOut
+				return reach.ProbeTimedOut, 0
 			}
 		}
 		go func() { _ = prober.Run(t.Context()) }()
@@ -174,7 +174,7 @@ func TestOutcomesOfARealKernel(t *testing.T) {
 		}
 		_ = edge.Do(func() error {
 			began := time.Now()
-			got := connect(t.Context(), netip.MustParseAddrPort(target), timeout)
+			got, _ := connect(t.Context(), netip.MustParseAddrPort(target), timeout)
 			t.Logf("%s: %s after %s", target, got, time.Since(began))
 			if got != want {
 				t.Errorf("%s: want %s", target, want)

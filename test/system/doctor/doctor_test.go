@@ -275,7 +275,7 @@ func TestSomebodyHasTheVIP(t *testing.T) {
 	// It is a fault if this host holds the VIP while its VIP process is not running.
 	edge1.AddAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
 	assertLines(t, edge1.runDoctor(t, "vip"), "fail 10.9.0.100 is on eth0 of this host, and no VIP process runs here… -> headgate vip "+
-		"cleanup, or ip address del 10.9.0.100/32 dev eth0")
+		"ip addr del 10.9.0.100/32 dev eth0")
 }
 
 func TestVIPsThatCannotWork(t *testing.T) {

@@ -141,6 +141,7 @@ argument_specs:
       edge_gossip_key:
         description:
           - Text of the key file that all hosts have, made by C(headgate gossip genkey). Keep it in a vault.
+          - With it, the hosts form a group, even without VIPs.
           - A file that is there with another key is written over, and the new key counts then.
         type: str
         default: ""

@@ -16,7 +16,7 @@
     - so: "{{ not edge_control_plane or edge_settings.bgp is defined or edge_settings.vip.interface | length > 0 }}"
       say: "edge_control_plane needs edge_interface, the interface that the nodes reach."
     - so: "{{ not edge_shared or edge_hosts | length < 2 or edge_gossip_key | length > 0 }}"
-      say: "Hosts that share addresses need edge_gossip_key: make one with 'headgate gossip genkey' and keep it in a vault."
+      say: "Hosts that share addresses, or have publish.hosts, need edge_gossip_key: make one with 'headgate gossip genkey' and keep it in a vault."
     - so: "{{ not edge_metrics_token or edge_metrics_token | trim | length >= 32 }}"
       say: "edge_metrics_token is too short: make one with 'openssl rand -hex 32' and keep it in a vault."
     - so: "{{ not edge_package.startswith('https://') or edge_package_checksum | length > 0 }}"

@@ -42,7 +42,8 @@ edge_pooled: "{{ (edge_config.loadBalancer.pools | default(edge_pools) or edge_c
 # gossip.peers is the former name of gossip.members. The two must not differ, so an inventory that sets it keeps that name.
 edge_members_key: "{{ 'peers' if edge_config.gossip.peers is defined else 'members' }}"
 edge_settings_gossip: >-
-  {{ {'gossip': {edge_members_key: edge_peers or edge_addresses}} if (edge_vips or edge_pooled or edge_control_plane) and edge_gossip_key else {} }}
+  {{ {'gossip': {edge_members_key: edge_peers or edge_addresses}}
+  if (edge_vips or edge_pooled or edge_control_plane or edge_hosts | length > 1) and edge_gossip_key else {} }}
 edge_metrics_tokens: "{{ [{'name': 'edge-metrics', 'role': 'metrics', 'sha256': edge_metrics_token | trim | hash('sha256')}] if edge_metrics_token else [] }}"
 edge_tokens: "{{ edge_dashboard_tokens + edge_metrics_tokens }}"
 edge_settings_tokens: "{{ {'dashboard': {'tokens': edge_tokens}} if edge_tokens else {} }}"
@@ -55,10 +56,11 @@ edge_settings: >-
   edge_settings_control_plane, edge_settings_standalone,
   edge_settings_remote, edge_settings_names, edge_settings_bgp, edge_settings_clusters, edge_config, recursive=True) }}
 
-# Whether there are addresses that the hosts share. (A condition must be true or false, and no list or string, since ansible-core 2.19.)
+# Whether a drain moves clients: by shared addresses, or through DNS. (A condition must be true or false since ansible-core 2.19.)
 edge_shared: >-
   {{ edge_pooled or edge_settings.vip.controlPlane.address is defined
-  or (edge_settings.vip.addresses | default([]) + edge_settings.vip.groups | default([])) | length > 0 }}
+  or (edge_settings.vip.addresses | default([]) + edge_settings.vip.groups | default([])) | length > 0
+  or edge_settings.publish.hosts | default([]) | length > 0 }}
 edge_services: [headgate-proxy, headgate-vip, headgate]
 
 edge_wait_delay: 2

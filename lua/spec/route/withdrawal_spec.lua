@@ -1,0 +1,23 @@
+local withdrawal = require "headgate.route.withdrawal"
+
+local function status_of(path, settings, is_withdrawn)
+    local function ignore() end
+    local ngx = { var = {}, header = {}, req = { clear_header = ignore }, send_headers = ignore, print = ignore, exit = ignore }
+    local serve = withdrawal.new({
+        ngx = ngx, settings = { get = function() return settings end }, meta = { get = function() return is_withdrawn end },
+    })
+    return serve(path, 1) and ngx.status
+end
+
+describe("the health path for DNS providers", function()
+    it("follows the VIP process", function()
+        assert.equal(200, status_of("/.headgate/health", { healthPath = true }, nil))
+        assert.equal(503, status_of("/.headgate/health", { healthPath = true }, true))
+    end)
+
+    it("leaves other paths, and hosts without publish.hosts, to the routes", function()
+        assert.is_false(status_of("/.headgate/healt_", { healthPath = true }, true))
+        assert.is_false(status_of("/.headgate/health", {}, true))
+        assert.is_false(status_of("/.headgate/health", nil, true))
+    end)
+end)

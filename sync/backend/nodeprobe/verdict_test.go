@@ -1,0 +1,18 @@
+package nodeprobe
+
+import (
+	"testing"
+	"time"
+)
+
+func TestDistanceDoesNotFlap(t *testing.T) {
+	var v verdict
+	for _, step := range []struct {
+		milliseconds time.Duration
+		isDistant    bool
+	}{{1, false}, {8, false}, {30, true}, {8, true}, {0, true}, {1, false}} { // 0 is a round without a connection
+		if v.recordRoundTrip(step.milliseconds * time.Millisecond); v.IsDistant != step.isDistant {
+			t.Errorf("after a round trip of %d ms, the node is distant: %t", step.milliseconds, v.IsDistant)
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package fitness_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/vip/election"
+	"headgate/vip/fitness"
+	"headgate/vip/grade"
+	"headgate/vip/speaker"
+)
+
+// viewOf returns what the first host sees. A state is "ok", "dead" or the name of a fact, and may begin with "drained+".
+func viewOf(states ...string) (s speaker.Status) {
+	for i, state := range states {
+		state, drained := strings.CutPrefix(state, "drained+")
+		assessment := grade.Healthy()
+		if state != "ok" {
+			assessment = assessment.With(map[bool]grade.Fact{true: grade.NoHeartbeats, false: grade.Fact(state)}[state == "dead"], "")
+		}
+		name, ready := election.Host(fmt.Sprint("e", i+1)), state != "proxy"
+		if i == 0 {
+			s = speaker.Status{Host: name, Ready: ready, Draining: drained, Grade: assessment}
+		} else {
+			s.Members = append(s.Members, speaker.MemberStatus{Host: name, Alive: state != "dead", Ready: ready, Draining: drained, Grade: assessment})
+		}
+	}
+	return s
+}
+
+func TestWhichHostsGetClients(t *testing.T) {
+	for states, want := range map[string]string{
+		"ok ok":                 "e1 e2",
+		"ok dead":               "e1",
+		"ok drained+ok":         "e1",
+		"source ok":             "e2",
+		"disk source":           "e1",
+		"source source":         "e1 e2",
+		"ok network ok":         "e1 e3",
+		"drained+ok dead":       "e1",
+		"drained+ok drained+ok": "e1 e2",
+		"drained+ok source":     "e1 e2", // The drained host may be about to stop, and the other may have lost its tunnel.
+		"drained+ok network":    "e1",
+		"proxy dead":            "e2", // Only the link between the hosts may have failed.
+		"network network":       "e1 e2",
+	} {
+		group := fitness.GroupOf(viewOf(strings.Fields(states)...))
+		var wanted []string
+		for _, h := range group {
+			if group.Wants(h) {
+				wanted = append(wanted, h.Name)
+			}
+		}
+		if got := strings.Join(wanted, " "); got != want {
+			t.Errorf("%s: clients go to %q, want %q", states, got, want)
+		}
+	}
+}
+
+func failsAfter(d time.Duration, states ...string) bool {
+	var check fitness.HealthCheck
+	start := time.Unix(1e9, 0)
+	check.Fails(start, viewOf(states...))
+	return check.Fails(start.Add(d), viewOf(states...))
+}
+
+func TestTheHealthCheckWaitsAndIgnoresTheDaemon(t *testing.T) {
+	for _, c := range []struct {
+		own   string
+		after time.Duration
+		fails bool
+	}{
+		{"ok", time.Hour, false},
+		{"source", 9 * time.Second, false},
+		{"source", 10 * time.Second, true},
+		{"drained+ok", 3 * time.Second, true},
+		{"daemon-lost", time.Hour, false},
+		{"no-daemon", time.Hour, false},
+		{"starting", time.Hour, false},
+		{"drained+daemon-lost", 3 * time.Second, true},
+	} {
+		if got := failsAfter(c.after, c.own, "ok"); got != c.fails {
+			t.Errorf("%s for %v: the check fails: %t, want %t", c.own, c.after, got, c.fails)
+		}
+	}
+}
+
+func TestTheHealthCheckNeverFailsOnAllHosts(t *testing.T) {
+	var states []string
+	for _, state := range []string{"ok", "disk", "source", "daemon-lost", "network", "proxy"} {
+		states = append(states, state, "drained+"+state)
+	}
+	for _, a := range states {
+		if failsAfter(time.Hour, a, "dead") {
+			t.Errorf("%s: the check fails although no other host is heard", a)
+		}
+		for _, b := range states {
+			if failsAfter(time.Hour, a, b) && failsAfter(time.Hour, b, a) {
+				t.Errorf("%s and %s: the check fails on both hosts", a, b)
+			}
+		}
+	}
+}
