@@ -152,7 +152,7 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 	if owned := ownedVIPs(p.status()); len(owned) > 0 {
 		return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")) + notes, nil
 	}
-	if !p.config.UsesVIPs() {
+	if p.config.InGroup() && !p.config.UsesVIPs() {
 		return "this host is marked as drained", nil
 	}
 	return "drained: this host owns no VIP" + notes, nil
@@ -217,7 +217,7 @@ func (p *Process) undrain(ctx context.Context, _ vipclient.Order) (string, error
 	if err := p.speaker.Undrain(ctx); err != nil {
 		return "", err
 	}
-	if !p.config.UsesVIPs() {
+	if p.config.InGroup() && !p.config.UsesVIPs() {
 		return "undrained: this host is back in service", nil
 	}
 	return "undrained: this host takes VIPs again", nil

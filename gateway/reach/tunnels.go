@@ -18,7 +18,8 @@ func (p *Planner) explainTunnelFault(n *node, path *podPath) string {
 	}
 	if toNode.To.Bits() == 0 && isPrivate(access.address) && toNode.Source.IsValid() && !isPrivate(toNode.Source) && !path.managedRoutesWorked {
 		return fmt.Sprintf("the node has the private address %s, but only the default route on %s leads there: "+
-			"if a tunnel should, it is not running, or lacks that address (WireGuard: AllowedIPs)", access.address, toNode.Interface)
+			"if a tunnel should, it is not running, or lacks that address (WireGuard: AllowedIPs); if your own router does, "+
+			"let it route %s to the node, or use NodePorts", access.address, toNode.Interface, path.destinations[0].prefix)
 	}
 	if !p.input.Host.isTunnel(toNode.Interface) || path.nodeRejectsConnections() {
 		return ""

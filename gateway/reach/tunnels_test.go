@@ -49,7 +49,6 @@ func TestAdviceNamesTheFaultOfATunnel(t *testing.T) {
 
 func TestATunnelThatDropsKeepsItsRoute(t *testing.T) {
 	w := newRentedServer(t, 0, "10.50.0.0/16", "10.244.1.0/24")
-	w.routerKnowsPods = true
 	w.expectAdvice("pods answer through the existing route 10.244.1.0/24 dev wg0")
 	w.drops = allTraffic
 	w.expectAdvice("keep the route")

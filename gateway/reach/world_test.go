@@ -189,7 +189,7 @@ func (w *world) arrives(node string, to netip.AddrPort) bool {
 	for _, r := range routes {
 		if r.To.Contains(to.Addr()) && r.To.Bits() > longestMatch {
 			longestMatch = r.To.Bits()
-			reachesNode = w.nodeAt(r.Via) == node
+			reachesNode = w.nodeAt(r.Via) == node || slices.Contains(w.Host.Tunnels, r.Interface)
 		}
 	}
 	return reachesNode && !w.drops(to) && !slices.Contains(w.deadNodes, node)

@@ -2,7 +2,8 @@ local withdrawal = require "headgate.route.withdrawal"
 
 local function status_of(path, settings, is_withdrawn)
     local function ignore() end
-    local ngx = { var = {}, header = {}, req = { clear_header = ignore }, send_headers = ignore, print = ignore, exit = ignore }
+    local req = { clear_header = ignore, get_method = function() return "GET" end }
+    local ngx = { var = {}, header = {}, req = req, send_headers = ignore, print = ignore, exit = ignore }
     local serve = withdrawal.new({
         ngx = ngx, settings = { get = function() return settings end }, meta = { get = function() return is_withdrawn end },
     })

@@ -130,6 +130,20 @@ func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
 	}
 }
 
+func TestTheRoleFormsAGroupWithoutVIPs(t *testing.T) {
+	node := newProductionInventory(t)
+	delete(node.vars, "edge_vips")
+	node.vars["edge_peers"] = []string{"10.99.0.1", "10.99.0.2"}
+	node.vars["edge_config"] = map[string]any{"publish": map[string]any{"hosts": []string{"edge1=198.51.100.10", "edge2=192.0.2.20"}}}
+	node.requireSuccess(node.runPlaybook("configure.yml", "--limit", "edge1"))
+	node.assertConfigValid("edge1")
+	written := product.Read(t, filepath.Join(node.dir, "edge1", "headgate.yaml"))
+	if !strings.Contains(written, "10.99.0.2") || strings.Contains(written, "vip:") {
+		t.Errorf("want members and no VIP in:\n%s", written)
+	}
+	node.assertFileModes(map[string]os.FileMode{"gossip.key": 0o640})
+}
+
 // assertConfigValid checks a host's headgate.yaml with the real binary. `headgate rbac` must succeed, which shows that the file loads.
 // `headgate check` must report no failure in the area "config". Its other areas are ignored.
 func (n *controlNode) assertConfigValid(host string) {
