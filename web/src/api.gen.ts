@@ -1823,6 +1823,8 @@ export interface ProcessStatus {
   changedKeys?: string[];
   configFaults?: string[];
   routesOnly?: boolean;
+  withoutVIPs?: boolean;
+  ignoredMembers?: string;
   host: string;
   ready: boolean;
   health: string;
