@@ -43,7 +43,9 @@ func documentedRequestFields(t *testing.T) map[string]documentedField {
 type fieldUses struct{ users, setters map[string][]string }
 
 func (u fieldUses) add(field, folder string, sets bool) {
-	insert := func(list []string) []string { return slices.Compact(slices.Sorted(slices.Values(append(list, folder)))) }
+	insert := func(list []string) []string {
+		return slices.Compact(slices.Sorted(slices.Values(append(list, folder))))
+	}
 	u.users[field] = insert(u.users[field])
 	if sets {
 		u.setters[field] = insert(u.setters[field])
