@@ -23,14 +23,10 @@ const absenceGrace = time.Minute
 // firstSeen remembers when each manifest without a creationTimestamp was first seen. The time stands in for that timestamp, which
 // matters because the older object wins a conflict.
 type firstSeen struct {
-	path    string // "" keeps nothing on disk
-	entries map[objectID]seenEntry
-	dirty   bool
-}
-
-type seenEntry struct {
-	seen         time.Time
-	missingSince time.Time // when the object went missing, or zero while it is present
+	path         string // "" keeps nothing on disk
+	entries      map[objectID]time.Time
+	missingSince map[objectID]time.Time // for the entries whose objects are gone
+	dirty        bool
 }
 
 type storedSeen struct {
@@ -59,7 +55,7 @@ func resumeFirstSeen(stateDir string, log *slog.Logger) *firstSeen {
 
 // Even on an error, loadFirstSeen returns a usable, empty value.
 func loadFirstSeen(stateDir string) (*firstSeen, error) {
-	f := &firstSeen{entries: map[objectID]seenEntry{}}
+	f := &firstSeen{entries: map[objectID]time.Time{}, missingSince: map[objectID]time.Time{}}
 	if stateDir == "" {
 		return f, nil
 	}
@@ -73,36 +69,40 @@ func loadFirstSeen(stateDir string) (*firstSeen, error) {
 	})
 	for _, e := range stored.Objects {
 		id := objectID{kind: e.Kind, key: snapshot.Key{Namespace: e.Namespace, Name: e.Name}}
-		f.entries[id] = seenEntry{seen: e.Seen}
+		f.entries[id] = e.Seen
 	}
 	return f, err
 }
 
-// Like a creationTimestamp, the time is in whole seconds.
-func (f *firstSeen) observe(id objectID, now time.Time) time.Time {
-	entry, ok := f.entries[id]
-	if !ok {
-		entry.seen = now.UTC().Truncate(time.Second)
-		f.dirty = true
+func (f *firstSeen) stamp(o *object, now time.Time) {
+	if o.meta().Created.IsZero() {
+		o.meta().Created = f.observe(o.id, now)
 	}
-	entry.missingSince = time.Time{}
-	f.entries[id] = entry
-	return entry.seen
 }
 
-func (f *firstSeen) pruneMissing(now time.Time, present func(objectID) bool) {
-	for id, entry := range f.entries {
-		switch {
-		case present(id):
-			if !entry.missingSince.IsZero() {
-				entry.missingSince = time.Time{}
-				f.entries[id] = entry
-			}
-		case entry.missingSince.IsZero():
-			entry.missingSince = now
-			f.entries[id] = entry
-		case now.Sub(entry.missingSince) > absenceGrace:
+// Like a creationTimestamp, the time is in whole seconds.
+func (f *firstSeen) observe(id objectID, now time.Time) time.Time {
+	if _, isKnown := f.entries[id]; !isKnown {
+		f.entries[id] = now.UTC().Truncate(time.Second)
+		f.dirty = true
+	}
+	return f.entries[id]
+}
+
+func (f *firstSeen) setPresent(id objectID, isPresent bool, now time.Time) {
+	_, isKnown := f.entries[id]
+	if isPresent {
+		delete(f.missingSince, id)
+	} else if _, wasMissing := f.missingSince[id]; isKnown && !wasMissing {
+		f.missingSince[id] = now
+	}
+}
+
+func (f *firstSeen) forgetMissing(now time.Time) {
+	for id, since := range f.missingSince {
+		if now.Sub(since) > absenceGrace {
 			delete(f.entries, id)
+			delete(f.missingSince, id)
 			f.dirty = true
 		}
 	}
@@ -114,7 +114,7 @@ func (f *firstSeen) save() error {
 	}
 	stored := storedSeen{Version: 1}
 	for _, id := range slices.SortedFunc(maps.Keys(f.entries), compareObjectIDs) {
-		entry := storedEntry{Kind: id.kind, Namespace: id.key.Namespace, Name: id.key.Name, Seen: f.entries[id].seen}
+		entry := storedEntry{Kind: id.kind, Namespace: id.key.Namespace, Name: id.key.Name, Seen: f.entries[id]}
 		stored.Objects = append(stored.Objects, entry)
 	}
 	raw, err := json.MarshalIndent(stored, "", " ")

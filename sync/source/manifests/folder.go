@@ -27,6 +27,8 @@ type folder struct {
 	prefix           string // is put before file names in messages; "" if there is only one folder
 	everRead         bool   // at least one scan has succeeded
 	files            map[string]*file
+	sorted           []*file         // the same files, by name
+	deleted          []*file         // the files that the last scan has removed
 	fault            *snapshot.Fault // why the last scan failed, for the snapshot; otherwise nil
 	unreadableReason string          // the same as a sentence that names the folder, for the log and Health; otherwise ""
 	diskIdentity     identityOnDisk  // detects that the folder was replaced
@@ -41,6 +43,9 @@ type folder struct {
 	checkWriter func(*os.File) writerState
 	links       []string      // paths of the symbolic links that lead to files within the folder
 	rescanAfter time.Duration // the delay after which the last scan should be repeated, or 0
+	// trustsListedStamps lets a scan skip the files that the listing shows unchanged, without opening them. It is set only for a scan
+	// after an event, because NFS checks its cached attributes only when a file is opened.
+	trustsListedStamps bool
 }
 
 // file is one file and the objects that are served for it, which may be older than its content.
@@ -96,7 +101,9 @@ type fileStamp struct {
 func (f *folder) scan(now time.Time) {
 	f.suspicion = ""
 	f.rescanAfter = 0
+	f.deleted = nil
 	err := f.scanFiles(now)
+	f.sortFiles()
 	if err == nil {
 		f.everRead = true
 		f.fault = nil
@@ -170,7 +177,9 @@ func (f *folder) scanFiles(now time.Time) error {
 			return errTooManyFiles
 		}
 		names[entry.Name()] = true
-		f.refreshFile(root, entry.Name(), now)
+		if !f.isListedUnchanged(entry) {
+			f.refreshFile(root, entry.Name(), now)
+		}
 		if entry.Type()&fs.ModeSymlink == 0 {
 			continue
 		}
@@ -179,8 +188,22 @@ func (f *folder) scanFiles(now time.Time) error {
 		}
 	}
 	f.detectLostMount(root, names)
-	maps.DeleteFunc(f.files, func(name string, _ *file) bool { return !names[name] })
+	for name, state := range f.files {
+		if !names[name] {
+			f.deleted = append(f.deleted, state)
+			delete(f.files, name)
+		}
+	}
 	return nil
+}
+
+func (f *folder) isListedUnchanged(entry fs.DirEntry) bool {
+	state := f.files[entry.Name()]
+	if !f.trustsListedStamps || state == nil || !state.stampIsReliable || !state.keepMissingUntil.IsZero() {
+		return false
+	}
+	info, err := entry.Info() // For a symbolic link, this is not the target's stamp, so the link is opened.
+	return err == nil && stampOf(info) == state.stamp
 }
 
 // Windows editors produce names such as APP.YAML or app.yaml.txt.
@@ -321,12 +344,14 @@ func (f *file) appendFaults(faults []snapshot.Fault) []snapshot.Fault {
 
 func (f *folder) origin(name string) string { return filepath.Join(f.prefix, name) }
 
-func (f *folder) sortedFiles() []*file {
-	list := make([]*file, 0, len(f.files))
-	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		list = append(list, f.files[name])
+func (f *folder) sortFiles() {
+	if hasSameNames := len(f.deleted) == 0 && len(f.sorted) == len(f.files); hasSameNames {
+		return
 	}
-	return list
+	f.sorted = make([]*file, 0, len(f.files))
+	for _, name := range slices.Sorted(maps.Keys(f.files)) {
+		f.sorted = append(f.sorted, f.files[name])
+	}
 }
 
 func (f *folder) readFile(root *os.Root, name string, state *file) (fileContent, error) {

@@ -140,6 +140,7 @@ func snapshotOf(t *testing.T, content string) *snapshot.Snapshot {
 	// Put the parsed file directly into the source, without writing it to disk. The source always merges a file with its previous version.
 	noPreviousVersion := parsed{}
 	env.source.folders[0].files["f"] = &file{parsed: parse("f", []byte(content)).mergeWith(noPreviousVersion)}
+	env.source.folders[0].sortFiles()
 	return env.source.assemble(noon)
 }
 

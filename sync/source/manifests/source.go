@@ -80,6 +80,7 @@ type Source struct {
 
 	// Only Run and its savers use the fields below.
 	folders        []*folder
+	assembly       *assembly // nil before the first scan
 	firstSeenTimes *firstSeen
 	lastGoodStore  *lastGoodStore
 	scanning       sync.Mutex // keeps the retry of a failed save from overlapping with a scan
@@ -243,6 +244,7 @@ func (s *Source) Run(ctx context.Context) error {
 		if hasNewWatch { // What has changed between the scan and the new watch causes no event.
 			delay = min(delay, maxDebounceWait)
 		}
+		s.trustListedStamps(false)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -251,10 +253,17 @@ func (s *Source) Run(ctx context.Context) error {
 		case scanned := <-s.rescanRequests:
 			pendingRescans = append(pendingRescans, scanned)
 		case <-watch.Changed():
+			s.trustListedStamps(len(pendingRescans) == 0)
 		}
 		if !watch.Settle(ctx) {
 			return nil
 		}
+	}
+}
+
+func (s *Source) trustListedStamps(trust bool) {
+	for _, f := range s.folders {
+		f.trustsListedStamps = trust
 	}
 }
 
@@ -324,95 +333,4 @@ func (s *Source) scan(now time.Time) {
 	}
 	s.latest.Store(next)
 	wakeup.Send(s.changed)
-}
-
-// If an object is defined twice, the first definition by folder and file name is served. The second is treated like an invalid edit of the
-// first: it becomes a draft, so that any access control that it adds fails closed. Emptied files come last, because their objects may have
-// moved to another file.
-func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
-	next := &snapshot.Snapshot{}
-	definedAt := map[objectID]string{} // the file and line of each object
-	byKind := map[string]map[snapshot.Key]snapshot.Object{}
-	add := func(o *object) {
-		definedAt[o.id] = o.meta().Origin
-		if o.meta().Created.IsZero() {
-			o.meta().Created = s.firstSeenTimes.observe(o.id, now)
-		}
-		if byKind[o.id.kind] == nil {
-			byKind[o.id.kind] = map[snapshot.Key]snapshot.Object{}
-		}
-		byKind[o.id.kind][o.id.key] = o.value
-	}
-	var ignored kindCount
-	drafts := draftSet{}
-	var emptiedFiles []*file
-	for _, f := range s.folders {
-		if f.fault != nil {
-			next.Faults = append(next.Faults, *f.fault)
-		}
-		next.Faults = append(next.Faults, f.misnamed...)
-		for _, manifestFile := range f.sortedFiles() {
-			ignored.add(manifestFile.ignored)
-			if manifestFile.wasEmptied {
-				emptiedFiles = append(emptiedFiles, manifestFile)
-				continue
-			}
-			next.Faults = manifestFile.appendFaults(next.Faults)
-			for _, d := range manifestFile.drafts {
-				drafts.add(d)
-			}
-			for _, o := range manifestFile.objects {
-				if firstOrigin, taken := definedAt[o.id]; taken {
-					next.Faults = append(next.Faults, o.duplicateFault(firstOrigin))
-					firstDefinition := byKind[o.id.kind][o.id.key]
-					drafts.add(o.asDraftOf(firstDefinition))
-					continue
-				}
-				add(o)
-			}
-		}
-	}
-	for _, emptied := range emptiedFiles {
-		if emptied.giveUpMoved(func(id objectID) snapshot.Object { return byKind[id.kind][id.key] }) {
-			s.lastGoodStore.enqueue(emptied.path, &parseResult{parsed: emptied.parsed})
-		}
-		next.Faults = emptied.appendFaults(next.Faults)
-	}
-	for _, emptied := range emptiedFiles {
-		for _, o := range emptied.objects {
-			if first := byKind[o.id.kind][o.id.key]; first != nil {
-				drafts.add(o.asDraftOf(first))
-			} else {
-				add(o)
-			}
-		}
-		for _, d := range emptied.drafts {
-			// Under its own name, the draft of a deleted object would pass for an invalid edit, and the builder would keep the last good version.
-			if isDeleted := byKind[d.id.kind][d.id.key] == nil; isDeleted && roleOf(d.id.kind) == roleProtectsPaths {
-				drafts.addRenamed(d)
-			} else {
-				drafts.add(d)
-			}
-		}
-	}
-	for id, d := range drafts {
-		lastGoodVersion := byKind[id.kind][id.key]
-		if joined := d.join(lastGoodVersion); joined != nil {
-			add(&object{id: id, value: joined})
-		} else {
-			delete(byKind[id.kind], id.key)
-		}
-	}
-	isDefined := func(id objectID) bool {
-		_, found := definedAt[id]
-		return found
-	}
-	s.firstSeenTimes.pruneMissing(now, isDefined)
-	if fault := ignored.fault(); fault != nil {
-		next.Faults = append(next.Faults, *fault)
-	}
-	for _, k := range snapshot.Kinds() {
-		k.Patch(next, byKind[k.Name])
-	}
-	return next
 }
