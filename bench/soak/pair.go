@@ -69,6 +69,7 @@ func (h *host) start(t testing.TB, api *cluster.Cluster, otherHostIP netip.Addr)
 	h.relayToAPIServer(t, api.URL)
 	h.settings = h.initialSettings(api.Kubeconfig, otherHostIP)
 	product.Replace(t, h.configPath(), h.settings)
+	h.installProbe(t)
 	h.vipProcess = h.Run(t, "vip", h.binary, "vip", "run", "--config", h.configPath())
 	daemonCommand := h.command(t, "run")
 	product.RunWith(t, h.Namespace.Start, daemonCommand, h.Dir())
@@ -90,7 +91,7 @@ func (h *host) initialSettings(kubeconfig string, otherHostIP netip.Addr) string
 		fmt.Sprintf("kubeconfig: %q", kubeconfig),
 		fmt.Sprintf("stateDir: %q", stateDir),
 		fmt.Sprintf("runtimeDir: %q", h.runtimeDir()),
-		fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d}", nginxWorkerCount),
+		fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d, includeDir: %q}", nginxWorkerCount, h.includeDir()),
 		"status: {leaseNamespace: default}",
 		fmt.Sprintf("gossip: {host: %s, keyFile: %q, members: [%s]}", h.Name, h.KeyFile, otherHostIP),
 		fmt.Sprintf("vip: {interface: eth0, groups: [{name: web, addresses: [%s], nopreempt: true}]}", vip),
@@ -100,6 +101,7 @@ func (h *host) initialSettings(kubeconfig string, otherHostIP netip.Addr) string
 }
 
 func (h *host) configPath() string { return filepath.Join(h.Dir(), "headgate.yaml") }
+func (h *host) includeDir() string { return filepath.Join(h.Dir(), "include") }
 func (h *host) runtimeDir() string { return filepath.Join(h.Dir(), "run") }
 
 func (h *host) command(t testing.TB, arguments ...string) *exec.Cmd {
@@ -152,7 +154,7 @@ func (h *host) processes(t testing.TB) map[string]int {
 		"daemon": s.PID, "VIP process": h.vipProcess.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID,
 	}
 	for i, pid := range activeWorkerPIDs(s.Proxy.MasterPID) {
-		all[fmt.Sprint("nginx worker ", i+1)] = pid
+		all[workerRole(i)] = pid
 	}
 	return all
 }

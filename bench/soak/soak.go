@@ -17,6 +17,8 @@ type measurements struct {
 	memory  []growth
 	// inventories are those of the host that keeps its workers, after each third of the run.
 	inventories []inventory
+	// workers has the workers of that host, after each half of the run.
+	workers [][]workerParts
 }
 
 type event struct {
@@ -47,6 +49,7 @@ func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
 	takeInventory := func(t testing.TB, _ int) {
 		results.inventories = append(results.inventories, steadyHost.takeInventory(t))
 	}
+	probeWorkers := func(t testing.TB, _ int) { results.workers = append(results.workers, steadyHost.probeWorkers(t)) }
 	renewAndAwaitCertificate := func(t testing.TB, n int) { gateways.awaitCertificate(t, site.renewCertificate(t, n)) }
 
 	// Two events reload nginx:
@@ -58,6 +61,7 @@ func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
 		{name: "route_changes", interval: 2 * time.Second, run: site.replacePreview},
 		{interval: 2 * time.Second, run: func(t testing.TB, _ int) { steadyHost.provokeRefusal(t, site) }},
 		{interval: opts.duration / 3, run: takeInventory},
+		{interval: opts.duration / 2, run: probeWorkers},
 		{name: "renewals", interval: 10 * time.Second, run: renewAndAwaitCertificate},
 		{name: "new_profiles", interval: opts.duration / 40, until: opts.duration / 10, run: site.addProfile},
 		{name: "new_settings", interval: opts.window() / time.Duration(opts.reloads), run: reloadedHost.reconfigure},
