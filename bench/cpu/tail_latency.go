@@ -33,15 +33,36 @@ type tailLab struct {
 	watchers                   stallWatchers
 	rate, changes              int
 	kept, discarded            int
-	// afterRest holds the latencies of the current sample's first requests to each endpoint, after a proxy has waited for its turn.
-	afterRest map[*scheduledClient][]time.Duration
+}
+
+// tailSeries holds the rounds of one proxy in one sample.
+type tailSeries struct {
+	client *scheduledClient
+	// changed is the side whose manifests change during the rounds.
+	changed   side
+	latencies []time.Duration
+	// afterRest holds the latencies of the first requests to each endpoint, after the proxy has waited for its turn.
+	afterRest []time.Duration
+	// attempts and daemonCPU include the discarded rounds.
+	attempts  int
+	daemonCPU time.Duration
+}
+
+func (s *tailSeries) percentile(p float64) time.Duration { return figure.Percentile(s.latencies, p) }
+
+func (s *tailSeries) daemonCPUPerRound() time.Duration {
+	return s.daemonCPU / time.Duration(s.attempts)
 }
 
 // tailLatency implements `make bench-tail-latency`. Only headgate is scraped and gets changes of endpoints.
+//
+// The daemon shares the clients' core, so its work delays them whichever proxy they use. HAProxy is therefore measured by two methods:
+// while the daemon is idle, and while the daemon gets the same changes as in headgate's rounds.
 func tailLatency(ctx context.Context, opts options, results *scenarioResults) error {
-	results.budgets = map[string]float64{"p99_haproxy": 1.2, "p999_haproxy": 1.5, "p999_control": 1.5}
+	results.budgets = map[string]float64{"p99_haproxy": 1.2, "p999_haproxy": 1.5, "p99_busy_daemon": 1.2, "p999_busy_daemon": 1.5, "p999_control": 1.5}
 	results.notes = []string{
 		"200 hosts, responses of 1 KiB, one worker; the peer is a static HAProxy, and the control a copy of it",
+		"busy_daemon is that HAProxy while headgate's daemon gets its changes, on the clients' core",
 		fmt.Sprintf("the proxies take rounds of %s on one core, at 1/%d of the capacity of the whole lab", tailRoundTime, capacityDivisor),
 		"each round begins with requests that do not count, because a proxy may have closed its connections to the pods while it waited",
 		fmt.Sprintf("a round is discarded and repeated if a real-time process on any core wakes up %s late", shortestStall),
@@ -98,39 +119,48 @@ func (lab *tailLab) chooseRate(ctx context.Context) error {
 func (lab *tailLab) takeSample(ctx context.Context, results *scenarioResults) error {
 	gateway := lab.headgate.target.proxy.gateway
 	before, beforeErr := gateway.Status(ctx)
-	latencies, attempts := map[*scheduledClient][]time.Duration{}, map[*scheduledClient]int{}
-	lab.afterRest = map[*scheduledClient][]time.Duration{}
+	ours := &tailSeries{client: lab.headgate, changed: lab.headgate.target}
+	theirs := &tailSeries{client: lab.haproxy, changed: lab.haproxy.target}
+	control := &tailSeries{client: lab.control, changed: lab.control.target}
+	busyDaemon := &tailSeries{client: lab.haproxy, changed: lab.headgate.target}
 	for round := range roundsPerSample {
-		for _, c := range lab.clients() {
-			discardedBefore := lab.discarded
-			measured, err := lab.roundWithoutStall(ctx, c, round)
-			if err != nil {
+		// In this order, HAProxy rests before each of its two turns.
+		for _, series := range []*tailSeries{theirs, control, busyDaemon, ours} {
+			if err := lab.addRoundWithoutStall(ctx, series, round); err != nil {
 				return err
 			}
-			latencies[c] = append(latencies[c], measured...)
-			attempts[c] += 1 + lab.discarded - discardedBefore
 		}
 	}
-	ours, theirs := latencies[lab.headgate], latencies[lab.haproxy]
-	if median := figure.Percentile(theirs, 0.5); median > saturatedMedian {
+	if median := theirs.percentile(0.5); median > saturatedMedian {
 		return fmt.Errorf("the lab does not sustain %d requests a second: HAProxy's median is %s; use an idle machine", lab.rate, median)
 	}
 	after, afterErr := gateway.Status(ctx)
-	seconds := float64(attempts[lab.headgate]) * tailRoundTime.Seconds()
-	results.add("pushes_per_second", "pushed endpoint changes a second", float64(after.Pushes-before.Pushes)/seconds)
-	results.addComparison("p50", "median", "haproxy", figure.Percentile(ours, 0.5), figure.Percentile(theirs, 0.5))
-	results.addComparison("p99", "p99", "haproxy", figure.Percentile(ours, 0.99), figure.Percentile(theirs, 0.99))
-	results.addComparison("p999", "p99.9", "haproxy", figure.Percentile(ours, 0.999), figure.Percentile(theirs, 0.999))
+	seconds := float64(ours.attempts+busyDaemon.attempts) * tailRoundTime.Seconds()
+	pushesPerSecond := float64(after.Pushes-before.Pushes) / seconds
+	results.add("pushes_per_second", "pushed endpoint changes a second", pushesPerSecond)
+	results.add("daemon_ms_per_change", "the daemon's CPU time for a change, ms",
+		figure.Milliseconds(busyDaemon.daemonCPUPerRound()-control.daemonCPUPerRound())/(pushesPerSecond*tailRoundTime.Seconds()))
+	results.addComparison("p50", "median", "haproxy", ours.percentile(0.5), theirs.percentile(0.5))
+	results.add("busy_daemon_p50_ms", "  the peer beside the busy daemon, ms", figure.Milliseconds(busyDaemon.percentile(0.5)))
+	for _, tail := range []struct {
+		key, title string
+		percentile float64
+	}{{"p99", "p99", 0.99}, {"p999", "p99.9", 0.999}} {
+		headgate, beside := ours.percentile(tail.percentile), busyDaemon.percentile(tail.percentile)
+		results.addComparison(tail.key, tail.title, "haproxy", headgate, theirs.percentile(tail.percentile))
+		results.add("busy_daemon_"+tail.key+"_ms", "  the peer beside the busy daemon, ms", figure.Milliseconds(beside))
+		results.add(tail.key+"_busy_daemon", "  headgate / that", float64(headgate)/float64(beside))
+	}
 	results.addComparison("cold_p50", "median of the first request to a pod after a rest", "haproxy",
-		figure.Percentile(lab.afterRest[lab.headgate], 0.5), figure.Percentile(lab.afterRest[lab.haproxy], 0.5))
-	results.add("p999_control", "  the control / the peer",
-		float64(figure.Percentile(latencies[lab.control], 0.999))/float64(figure.Percentile(theirs, 0.999)))
+		figure.Percentile(ours.afterRest, 0.5), figure.Percentile(theirs.afterRest, 0.5))
+	results.add("p999_control", "p99.9 of the control / the peer", float64(control.percentile(0.999))/float64(theirs.percentile(0.999)))
 	return errors.Join(beforeErr, afterErr)
 }
 
-func (lab *tailLab) roundWithoutStall(ctx context.Context, c *scheduledClient, round int) ([]time.Duration, error) {
+func (lab *tailLab) addRoundWithoutStall(ctx context.Context, series *tailSeries, round int) error {
+	c, gateway := series.client, lab.headgate.target.proxy.gateway
 	if err := lab.giveCoreTo(ctx, c); err != nil {
-		return nil, err
+		return err
 	}
 	interval := time.Second / time.Duration(lab.rate)
 	endpoints := c.target.site.upstreamCount * c.target.site.endpointCount
@@ -139,28 +169,35 @@ func (lab *tailLab) roundWithoutStall(ctx context.Context, c *scheduledClient, r
 		// The requests visit the endpoints in turn. The second pass reaches those that a change of endpoints has made the first one skip.
 		warmUp, err := c.send(ctx, 2*endpoints, interval)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if attempt == 0 {
-			lab.afterRest[c] = append(lab.afterRest[c], warmUp[:endpoints]...)
+			series.afterRest = append(series.afterRest, warmUp[:endpoints]...)
 		}
 		stallsBefore := lab.watchers.latest()
-		var disturbances errgroup.Group
-		disturbances.Go(func() error { return lab.changeEndpoints(ctx, c.target) })
-		if c == lab.headgate && round == 0 {
-			disturbances.Go(func() error { return c.target.proxy.gateway.Scraper.Discard(ctx) })
+		var latencies []time.Duration
+		daemonCPU, err := cpuDuring([]int{gateway.PID()}, func() (err error) {
+			var disturbances errgroup.Group
+			disturbances.Go(func() error { return lab.changeEndpoints(ctx, series.changed) })
+			if c == lab.headgate && round == 0 {
+				disturbances.Go(func() error { return gateway.Scraper.Discard(ctx) })
+			}
+			latencies, err = c.send(ctx, int(tailRoundTime/interval), interval)
+			return errors.Join(err, disturbances.Wait())
+		})
+		if err != nil {
+			return err
 		}
-		latencies, err := c.send(ctx, int(tailRoundTime/interval), interval)
-		if err := errors.Join(err, disturbances.Wait()); err != nil {
-			return nil, err
-		}
+		series.attempts++
+		series.daemonCPU += daemonCPU
 		if lab.watchers.latest() == stallsBefore {
 			lab.kept++
-			return latencies, nil
+			series.latencies = append(series.latencies, latencies...)
+			return nil
 		}
 		lab.discarded++
 	}
-	return nil, fmt.Errorf("the machine has stalled in %d rounds in a row; use a quieter one\n%s", maxDiscardedInARow, lab.watchers.latest())
+	return fmt.Errorf("the machine has stalled in %d rounds in a row; use a quieter one\n%s", maxDiscardedInARow, lab.watchers.latest())
 }
 
 // giveCoreTo keeps the timers of the waiting proxies from delaying the measured one.

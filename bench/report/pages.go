@@ -88,6 +88,7 @@ func renderPages(all results, readme string) (map[string]string, error) {
 func templateFuncs(all results) template.FuncMap {
 	return template.FuncMap{
 		"value":       all.value,
+		"has":         all.has,
 		"version":     all.version,
 		"bars":        all.bars,
 		"digits":      formatNumber,

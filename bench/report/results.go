@@ -114,6 +114,12 @@ func (all results) value(path string) (float64, error) {
 	return number, nil
 }
 
+// has is false for a figure that was added to its benchmark after the stored result was measured.
+func (all results) has(path string) bool {
+	_, err := all.value(path)
+	return err == nil
+}
+
 // lacksProgramIn reports whether a text mentions an optional program that was not installed. For example, that is true for
 // "site.site_caddy.median" if the benchmark's figure "not_installed" lists "caddy".
 func (r result) lacksProgramIn(text string) bool {
