@@ -59,7 +59,9 @@ func (s *tailSeries) daemonCPUPerRound() time.Duration {
 // The daemon shares the clients' core, so its work delays them whichever proxy they use. HAProxy is therefore measured by two methods:
 // while the daemon is idle, and while the daemon gets the same changes as in headgate's rounds.
 func tailLatency(ctx context.Context, opts options, results *scenarioResults) error {
-	results.budgets = map[string]float64{"p99_haproxy": 1.2, "p999_haproxy": 1.5, "p99_busy_daemon": 1.2, "p999_busy_daemon": 1.5, "p999_control": 1.5}
+	results.budgets = map[string]float64{
+		"p99_haproxy": 1.2, "p999_haproxy": 1.5, "p99_busy_daemon": 1.2, "p999_busy_daemon": 1.5, "p999_control": 1.5,
+	}
 	results.notes = []string{
 		"200 hosts, responses of 1 KiB, one worker; the peer is a static HAProxy, and the control a copy of it",
 		"busy_daemon is that HAProxy while headgate's daemon gets its changes, on the clients' core",
