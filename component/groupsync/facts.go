@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
 	"headgate/group/drift"
 )
 
@@ -88,12 +90,32 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 				return
 			}
 		}
-		for _, s := range r.Model.Streams {
-			text, _ = json.Marshal(s) // cannot fail for this type
-			name := drift.PortItem(s.Kind+" "+s.Namespace+"/"+s.Name, s.Address, string(s.Transport), string(s.ServerName))
-			if !yield(name, string(text)) {
-				return
+		yieldStreams(r, yield)
+	}
+}
+
+// A Service on the hosts' own addresses has other addresses on each host, so only its ports are compared.
+func yieldStreams(r *compose.Result, yield func(name, value string) bool) {
+	isOnHosts := map[snapshot.Key]bool{}
+	for _, service := range r.ServicesOnHosts {
+		isOnHosts[service.Key] = true
+	}
+	isListed := map[string]bool{}
+	for _, s := range r.Model.Streams {
+		object := s.Kind + " " + s.Namespace + "/" + s.Name
+		name := drift.PortItem(object, s.Address, string(s.Transport), string(s.ServerName))
+		if s.Kind == "Service" && isOnHosts[snapshot.Key{Namespace: s.Namespace, Name: s.Name}] {
+			name = fmt.Sprintf("port %d/%s of %s", s.Address.Port(), s.Transport, object)
+			s = new(*s)
+			s.Address = netip.AddrPort{}
+			if isListed[name] {
+				continue
 			}
+			isListed[name] = true
+		}
+		text, _ := json.Marshal(s) // cannot fail for this type
+		if !yield(name, string(text)) {
+			return
 		}
 	}
 }

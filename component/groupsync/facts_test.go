@@ -15,6 +15,7 @@ import (
 	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/jwk"
 	"headgate/gateway/luastate"
+	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
 	"headgate/group/drift"
@@ -127,5 +128,24 @@ func TestInstalledFilesAreNamed(t *testing.T) {
 	names := slices.Sorted(maps.Keys(files))
 	if want := []string{"country database", "nginx file http/site.conf", "plugin tenant.lua"}; !slices.Equal(names, want) {
 		t.Errorf("the files are %q, want %q", names, want)
+	}
+}
+
+func TestAServiceOnTheHostsIsComparedWithoutItsAddresses(t *testing.T) {
+	itemsOf := func(addresses ...string) map[string]string {
+		r := &compose.Result{ServicesOnHosts: []compose.ServiceOnHosts{{Key: snapshot.Key{Namespace: "shop", Name: "db"}}}}
+		r.Model = &model.Model{}
+		for _, a := range addresses {
+			r.Model.Streams = append(r.Model.Streams,
+				&model.Stream{Kind: "Service", Namespace: "shop", Name: "db", Address: netip.MustParseAddrPort(a), Transport: model.TCP})
+		}
+		return maps.Collect(func(yield func(name, value string) bool) { yieldStreams(r, yield) })
+	}
+	first := itemsOf("198.51.100.10:5432", "198.51.100.11:5432")
+	if second := itemsOf("192.0.2.20:5432"); !maps.Equal(first, second) {
+		t.Errorf("the hosts differ: %v and %v", first, second)
+	}
+	if maps.Equal(first, itemsOf("192.0.2.20:5433")) {
+		t.Error("another port makes no difference")
 	}
 }
