@@ -26,6 +26,8 @@ func fullPieces(packages testPackages) []piece {
 		{name: "network", stages: []stage{
 			buildStage("testcluster testflannel"),
 			labStage("cluster networks", 2, testJobs("test/system/cni test/system/doctor test/system/nodes")...),
+			// This suite measures times, and its links run in user space, so a busier stage would distort them.
+			labStage("rented servers", 1, job{pkg: "test/system/rented"}),
 		}},
 		hostsPiece(),
 		{name: "ansible", stages: []stage{labStage("Ansible", 1, job{pkg: "test/system/ansible"})}},
