@@ -10,7 +10,7 @@ local TICKS_PER_SCAN = 5
 local SURPLUS_AFTER_SHARE = 1 / 15
 -- The workers divide this many connections to each peer, so that a browser's six parallel requests find one in whichever worker they
 -- arrive. If that leaves less than one for each, a request would rarely find one, and all workers together keep only one.
-local SPARED_PER_PEER = 16
+local SPARED_PER_PEER = 24
 
 --- @treturn function to be called once a second; it may yield
 function _M.new(deps)

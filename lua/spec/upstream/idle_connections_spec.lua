@@ -35,7 +35,7 @@ end
 
 describe("idle connections to a peer", function()
     it("are spared for a page's requests in each of a few workers", function()
-        assert.equal(4, count_spared(4, 10))
+        assert.equal(6, count_spared(4, 10))
     end)
 
     it("are reduced to one with many workers", function()
