@@ -29,7 +29,10 @@ func (l *lab) testTunnelAdvice(t *testing.T) {
 	t.Cleanup(func() { reconnect(l.edge1) })
 
 	// edge1's tunnel lacks the pod network, and edge2's routes are where Tailscale puts them. A restart forgets that pods have answered.
-	l.edge1.run(t, "ip route del 10.42.1.0/24 dev wg0; ip route del 10.42.2.0/24 dev wg0; "+restart)
+	l.edge1.run(t, `for n in 1 2; do
+			wg set wg0 peer "$(<"$LAB/workstation/node$n.pub")" allowed-ips 10.99.0.1$n/32,192.168.1.1$n/32
+			ip route del 10.42.$n.0/24 dev wg0
+		done; `+restart)
 	const moveRoutes = "for to in 10.42.{1,2}.0/24 192.168.1.1{1,2}; do ip route add $to dev wg0 table %s; ip route del $to table %s; done"
 	l.edge2.change(t, "ip rule add priority 5270 lookup 52; "+fmt.Sprintf(moveRoutes, "52", "main"),
 		fmt.Sprintf(moveRoutes, "main", "52")+"; ip rule del priority 5270")
