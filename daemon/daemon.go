@@ -92,6 +92,7 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 		reloader: d.reloader, grading: newGrading(), dashboardPort: dashboardPort{listener: site.Listener},
 	}
 	d.reporter.registerMetrics()
+	d.components.statistics.Reports.Local = d.reporter.hostReport
 	d.server = &apiServer{
 		env: env, inputs: d.inputs, plane: d.plane, telemetry: d.telemetry, translator: d.translator, components: d.components,
 		syncer: d.syncer, reloader: d.reloader, reporter: d.reporter, socket: socket, site: site, events: events,

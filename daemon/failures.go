@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/internal/health"
 	"headgate/internal/tick"
+	"headgate/ops/backends"
 	"headgate/ops/symptoms"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/telemetry/traffic"
@@ -50,9 +51,7 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 	}
 }
 
-// withFailures calls localStatus, and adds the failed requests of all gateway hosts in the group, for display. It covers the whole group
-// because a standby host has no traffic, and would otherwise show no failures. Metrics use the local status instead, so that a failing
-// route raises an alert on one host only.
+// withFailures calls localStatus, and adds the failed requests of all gateway hosts in the group, for display.
 func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.Context) admin.Status) admin.Status {
 	var groupTraffic *traffic.GroupTraffic
 	var fetching sync.WaitGroup
@@ -65,24 +64,26 @@ func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.C
 	}
 	s := localStatus(ctx)
 	fetching.Wait()
+	var site traffic.Traffic
 	if groupTraffic != nil {
-		s.FailedRequests = groupTraffic.Failures
-		for _, condition := range symptoms.FailingRoutes(groupTraffic.Traffic, rp.whyClosed) {
-			if !slices.ContainsFunc(s.Conditions, func(local health.Condition) bool { return isSameCondition(local, condition) }) {
-				s.Conditions = append(s.Conditions, condition)
-			}
-		}
+		site = groupTraffic.Traffic
 	} else {
-		local := rp.telemetry.traffic.Failures()
-		s.FailedRequests = local[:min(len(local), maxFailingRoutes)]
+		site = rp.telemetry.traffic.Traffic(maxFailingRoutes)
 	}
+	s.FailedRequests = site.Failures
+	s.Conditions = symptoms.ShownConditions(s.Conditions, site, rp.whyClosed)
 	s.IgnoredIngresses = rp.ignoredIngresses()
 	s.Unserved = rp.unservedLines()
 	return s
 }
 
-func isSameCondition(a, b health.Condition) bool {
-	return a.Code == b.Code && a.Subject == b.Subject && a.Remedy == b.Remedy && a.ProblemID == b.ProblemID
+func (rp *reporter) hostReport(ctx context.Context) health.HostReport {
+	conditions := rp.status(ctx).AllConditions()
+	report := health.HostReport{State: conditions.State()}
+	if len(conditions) > 0 {
+		report.Reason = admin.OneLine(conditions[0].Message)
+	}
+	return report
 }
 
 func (rp *reporter) ignoredIngresses() (lines []string) {
@@ -131,26 +132,28 @@ func (tm *telemetry) endpointViews() endpointViews {
 
 func (v endpointViews) View(ctx context.Context, upstream string) (luapush.UpstreamPeers, error) {
 	view, err := v.proxy.View(ctx, upstream)
+	samples := v.meter.Samples(model.UpstreamID(upstream))
 	for i := range view.Peers {
-		view.Peers[i].LastError = v.meter.LastError(view.Peers[i].Address)
-		view.Peers[i].LatencyMs = v.meter.LatencyMs(model.UpstreamID(upstream), view.Peers[i].Address)
+		peer := &view.Peers[i]
+		peer.LastError = v.meter.LastError(peer.Address)
+		peer.LatencyMs = samples[peer.Address].LatencyMs()
 	}
+	backends.AddShares(view.Peers, samples)
 	return view, err
 }
 
 func (v endpointViews) Overview(ctx context.Context) (luapush.Overview, error) {
 	overview, err := v.proxy.Overview(ctx)
-	isBackendFault := func(s failure.Summary) bool {
-		failedRecently := s.Failed != 0      // in the last half minute
-		isBroken := s.Class == failure.Fault // unlike a routine failure, such as a 404
-		return failedRecently && isBroken && failure.Describe(s.Reason).AboutBackend
-	}
-	faults := slices.DeleteFunc(v.meter.Failures(), func(s failure.Summary) bool { return !isBackendFault(s) })
-	faults = faults[:min(len(faults), maxRoutes)] // The loop below searches this list once per upstream, so keep it short.
+	troubles := slices.DeleteFunc(symptoms.Troubles(v.meter.Failures(), v.meter.Unanswered()), func(t symptoms.Trouble) bool {
+		return !failure.Describe(t.Reason).AboutBackend
+	})
+	troubles = troubles[:min(len(troubles), maxRoutes)] // The loop below searches this list once per upstream, so keep it short.
+	answering := v.meter.AnsweringUpstreams()
 	for i, u := range overview.Upstreams {
-		affectsUpstream := func(s failure.Summary) bool { return symptoms.RouteUsesUpstream(s, u.Upstream) }
-		if at := slices.IndexFunc(faults, affectsUpstream); at >= 0 {
-			overview.Upstreams[i].FailureReason = faults[at].Reason
+		overview.Upstreams[i].IsAnswering = answering[model.UpstreamID(u.Upstream)]
+		affectsUpstream := func(t symptoms.Trouble) bool { return symptoms.RouteUsesUpstream(t.Summary, u.Upstream) }
+		if at := slices.IndexFunc(troubles, affectsUpstream); at >= 0 {
+			overview.Upstreams[i].FailureReason = troubles[at].Reason
 		}
 	}
 	return overview, err

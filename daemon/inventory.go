@@ -46,12 +46,13 @@ func (rp *reporter) routeTable() (t routes.Table, hasSettings bool) {
 	result, hasSettings := rp.syncer.latestResult()
 	return routes.Table{
 		Model: result.Model, Problems: result.Problems, Traffic: rp.telemetry.traffic.Route, Salt: rp.env.machine.Certificate.Salt,
+		IsAnswering: rp.telemetry.traffic.IsAnswering, Now: time.Now(),
 	}, hasSettings
 }
 
 func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.Route], error) {
 	table, _ := srv.reporter.routeTable()
-	table = table.WithFailures(srv.telemetry.traffic.Failures())
+	table = table.WithFailures(srv.telemetry.traffic.Failures(), srv.telemetry.traffic.Unanswered())
 	query := routes.Query{Words: in.Q, Hostname: in.Hostname, Troubled: in.Troubled, Sort: in.Sort}
 	hits, total, err := table.Search(query, in.Offset, in.End())
 	if err != nil {
@@ -88,7 +89,7 @@ func (srv *apiServer) getRoute(ctx context.Context, in routeQuery) (routes.Detai
 		}
 		return routes.Detail{}, api.Errorf(http.StatusNotFound, "host %q has no route with %s", in.Host, wanted)
 	}
-	detail := table.WithFailures(srv.telemetry.traffic.Failures()).Detail(hit)
+	detail := table.WithFailures(srv.telemetry.traffic.Failures(), srv.telemetry.traffic.Unanswered()).Detail(hit)
 	if hasSettings {
 		detail.Settings = table.Settings(hit, srv.env.defaultMaxBodyBytes())
 	}
@@ -101,7 +102,9 @@ func (srv *apiServer) getRoute(ctx context.Context, in routeQuery) (routes.Detai
 func (srv *apiServer) listUpstreams(ctx context.Context, in api.Paging) (api.Page[backends.Upstream], error) {
 	result, _ := srv.syncer.latestResult()
 	upstreams := backends.ListWorstFirst(ctx, srv.telemetry.endpointViews(), result.Model.Upstreams.Slice())
-	return api.Paginate(in, upstreams, func(u backends.Upstream) string { return u.Upstream }), nil
+	page := api.Paginate(in, upstreams, func(u backends.Upstream) string { return u.Upstream })
+	backends.CountUnready(page.Items, srv.syncer.loop.Status().Objects)
+	return page, nil
 }
 
 type podsQuery struct {

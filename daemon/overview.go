@@ -10,6 +10,7 @@ import (
 
 	"headgate/api"
 	"headgate/api/vipclient"
+	"headgate/internal/health"
 	"headgate/ops/connections"
 	"headgate/ops/overview"
 	"headgate/sync/telemetry/clients"
@@ -49,12 +50,18 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 	}
 	routeCount := cmp.Or(q.Routes, defaultRoutes)
 	var queues []traffic.Queue
-	var fetching sync.WaitGroup // A hung host delays both calls, so they run side by side.
+	var fetching sync.WaitGroup // A hung host delays each call, so they run side by side.
+	var reports map[string]health.HostReport
+	fetching.Go(func() { reports = srv.components.statistics.Reports.OfOthers(ctx) })
 	fetching.Go(func() { queues = srv.components.statistics.Queues.Longest(ctx, q.Host) })
 	groupTraffic, err := srv.components.statistics.Traffic.Traffic(ctx, routeCount, q.Host)
 	fetching.Wait()
 	if err != nil {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "host: %v", err)
+	}
+	wholeGroup := groupTraffic
+	if q.Host != "" {
+		wholeGroup, _ = srv.components.statistics.Traffic.Traffic(ctx, routeCount, "") // Only a query for one host can fail.
 	}
 	group := srv.plane.groupStatus(ctx)
 	var openConnections *int
@@ -67,6 +74,8 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: group, OpenConnections: openConnections,
 		Traffic:         srv.telemetry.traffic.Traffic(routeCount), // of this host only
 		GroupTraffic:    groupTraffic,
+		WholeGroup:      wholeGroup,
+		Reports:         reports,
 		Queues:          queues,
 		RejectionReason: srv.reporter.whyClosed,
 		Upstreams:       srv.syncer.upstreams(),

@@ -9,7 +9,6 @@ import (
 
 	"headgate/api/admin"
 	"headgate/gateway/compose"
-	"headgate/gateway/failure"
 	"headgate/internal/health"
 	"headgate/internal/statefile"
 	"headgate/ops/symptoms"
@@ -61,7 +60,8 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 	if now.Sub(s.failingRoutesAt) >= failingRoutesInterval {
 		s.failingRoutesAt = now
 		meter := &rp.telemetry.traffic
-		recent := traffic.Traffic{Failing: meter.Failing(maxFailingRoutes), Failures: meter.Failures(), Streaks: rp.streaksOfServedRoutes()}
+		rp.endStreaksOfRemovedRoutes()
+		recent := traffic.Traffic{Failing: meter.Failing(maxFailingRoutes), Failures: meter.Failures(), Streaks: meter.Streaks()}
 		s.failingRoutes = symptoms.FailingRoutes(recent, rp.whyClosed)
 		s.manyRetries = s.retryDetector.Observe(now, meter.Retries(symptoms.MinRetriedServices))
 	}
@@ -105,23 +105,20 @@ func (s *symptomState) dismissLosses(gracePeriod time.Duration) bool {
 	return s.lossDetector.Accept()
 }
 
-// streaksOfServedRoutes also ends the streaks of removed routes. Before the first build it ends none, because the outline of the stored
-// state lacks the routes of unmatched requests.
-func (rp *reporter) streaksOfServedRoutes() []failure.Summary {
+// endStreaksOfRemovedRoutes ends none before the first build, because the outline of the stored state lacks the routes of unmatched
+// requests.
+func (rp *reporter) endStreaksOfRemovedRoutes() {
 	meter := &rp.telemetry.traffic
-	streaks := meter.Streaks()
+	streaks := slices.Concat(meter.Streaks(), meter.Unanswered())
 	if len(streaks) == 0 {
-		return nil
+		return
 	}
 	table, isBuilt := rp.routeTable()
-	return slices.DeleteFunc(streaks, func(streak failure.Summary) bool {
-		route := traffic.RouteOf(streak)
-		isRemoved := isBuilt && !table.HasRoute(route)
-		if isRemoved {
+	for _, streak := range streaks {
+		if route := traffic.RouteOf(streak); isBuilt && !table.HasRoute(route) {
 			meter.EndStreak(route)
 		}
-		return isRemoved
-	})
+	}
 }
 
 func (rp *reporter) whyClosed(key traffic.RouteKey) (why, problemID string) {

@@ -29,6 +29,7 @@ const (
 	trafficTopic     gossip.Topic = "traffic"
 	clientsTopic     gossip.Topic = "clients"
 	queuesTopic      gossip.Topic = "queues"
+	reportsTopic     gossip.Topic = "report"
 	filesTopic       gossip.Topic = "files"
 )
 
@@ -40,6 +41,7 @@ type Statistics struct {
 	Traffic *traffic.Group
 	Clients *clients.Group
 	Queues  *traffic.Queues
+	Reports *Reports
 }
 
 // Component returns the background tasks, message handlers and status of the four protocols. The component also runs on a single host,
@@ -73,6 +75,7 @@ func Component(h *component.Host) (component.Component, Statistics) {
 	statistics := Statistics{
 		Traffic: groupTraffic,
 		Clients: &clients.Group{Store: h.Clients, Host: h.Name, Channel: h.Channel(clientsTopic)},
+		Reports: &Reports{channel: h.Channel(reportsTopic)},
 		Queues: &traffic.Queues{
 			Host: h.Name, Channel: h.Channel(queuesTopic),
 			Local: func(ctx context.Context) []traffic.Queue { return localQueues(ctx, h) },
@@ -98,6 +101,7 @@ func Component(h *component.Host) (component.Component, Statistics) {
 			trafficTopic:     groupTraffic.Handler(),
 			clientsTopic:     statistics.Clients.Handler(),
 			queuesTopic:      statistics.Queues.Handler(),
+			reportsTopic:     statistics.Reports.handler(),
 			filesTopic:       files.Handler(),
 		},
 	}, statistics

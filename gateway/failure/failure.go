@@ -18,6 +18,8 @@ const (
 	BodyTooLarge      Reason = "body-too-large"
 	ConnectionRefused Reason = "connection-refused"
 	Application400    Reason = "application-400"
+	Application4xx    Reason = "application-4xx"
+	ClientGaveUp      Reason = "client-gave-up"
 )
 
 // Class decides how prominently failures are reported.

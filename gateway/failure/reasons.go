@@ -157,7 +157,7 @@ func limitReasons() []Description {
 			Advice:      "Raise the annotation limit-connections, or concurrent in the limits of the EdgePolicy.",
 		},
 		{
-			Reason: "backend-busy", Class: Fault, Statuses: "503", AboutBackend: true,
+			Reason: "backend-busy", Class: Refusal, Statuses: "503", AboutBackend: true,
 			Explanation: "the Service has reached its limit of concurrent requests",
 			Advice:      seeClients + "Add pods, or raise the annotation headgate.io/max-requests, max-requests-per-peer or queue.",
 		},
@@ -219,8 +219,8 @@ func backendReasons() []Description {
 			Advice:      seeClients + "Read the pods' logs, or raise the annotation proxy-read-timeout or timeouts of the HTTPRoute.",
 		},
 		{
-			Reason: "client-gave-up", Class: Refusal, Statuses: "499", AboutBackend: true,
-			Explanation: "the client left after waiting more than a second for the pods to respond",
+			Reason: ClientGaveUp, Class: Refusal, Statuses: "499", AboutBackend: true,
+			Explanation: "the client left after waiting in a queue, or more than a second for the pods to respond",
 			Advice:      seeClients + "Find out why the application is slow, or raise the client's timeout.",
 		},
 		{
@@ -249,7 +249,7 @@ func backendReasons() []Description {
 			Advice:      "If all requests get that, the port may expect TLS: check backend-protocol. Or the application rejects the hostname.",
 		},
 		{
-			Reason: "application-4xx", Class: Routine, Statuses: "401 to 499", AboutBackend: true,
+			Reason: Application4xx, Class: Routine, Statuses: "401 to 499", AboutBackend: true,
 			Explanation: "the application itself responded with a client error",
 			Advice:      "Read the pods' logs. For a 404, check whether the path needs a rewrite.",
 		},

@@ -27,6 +27,8 @@ type Summary struct {
 	// Failed counts the failures of the last half minute, and Requests counts all requests of the route in that time.
 	Failed   uint64 `json:"failed"`
 	Requests uint64 `json:"requests"`
+	// Ended is set if the failures were an outage of the route, and all its requests since then have succeeded.
+	Ended bool `json:"ended,omitempty"`
 }
 
 // Share returns the fraction of the route's requests in the last half minute that failed for this reason, from 0 to 1.

@@ -3,6 +3,7 @@ package health
 // These codes identify conditions (faults that `headgate status` reports) about the applications behind the gateway.
 const (
 	RouteFailing       Code = "RouteFailing"
+	RouteUnanswered    Code = "RouteUnanswered"
 	EndpointsUnhealthy Code = "EndpointsUnhealthy"
 	PodsNotReady       Code = "PodsNotReady"
 	NoEndpoints        Code = "NoEndpoints"
@@ -16,10 +17,15 @@ func applicationKinds() []Kind {
 		{
 			Code: RouteFailing, Severity: Critical, Topic: TopicRoute,
 			Meaning: "In the last half minute, at least 5 requests and 5 % of a route's requests got a status of 500 or above, or were cut off. " +
-				"Or its last 5 requests have all failed for a fault other than `no-endpoints`; that ends with one success, ten minutes after the " +
-				"last failure, or when the host loses a VIP. WebSockets and event streams do not count for that, and a gRPC stream succeeds " +
-				"only when it ends. " +
+				"Or its last 5 requests have all failed for a fault other than `no-endpoints`; that ends ten minutes after the last failure, or " +
+				"when the host loses a VIP. If all requests have failed, one success ends it. " +
 				"It is only a warning if the route's own settings reject these requests, for example with a rate limit.",
+			Remedy: "headgate backends SERVICE",
+		},
+		{
+			Code: RouteUnanswered, Severity: Critical, Topic: TopicRoute,
+			Meaning: "The last 3 requests of a route have all gone without an answer, also for lack of endpoints or because the clients gave up. " +
+				"It is a warning if a quarter of the clients give up. A scanner can cause it, so it is only shown, and no metric reports it.",
 			Remedy: "headgate backends SERVICE",
 		},
 		{

@@ -13,6 +13,7 @@ import (
 
 	"headgate/gateway/failure"
 	"headgate/gateway/model"
+	"headgate/internal/health"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -31,11 +32,15 @@ type Upstream struct {
 	Ejected  int    `json:"ejected"`
 	InFlight int    `json:"inFlight"`
 	Panic    bool   `json:"panic"` // too few peers are usable, so the proxy also uses failed ones
+	// Verdict is the state to show.
+	Verdict health.Verdict `json:"verdict"`
+	// Unready counts the pods that are not peers because they are not ready. Only the operation listUpstreams sets it.
+	Unready int `json:"unready,omitempty"`
 	// Queued is the number of requests that wait for a peer.
 	Queued int `json:"queued,omitempty"`
 	// InFlightUnknown is true if the proxy does not count the requests in flight, or has not reported the upstream. InFlight is then 0.
 	InFlightUnknown bool `json:"inFlightUnknown,omitempty"`
-	// FailureReason is the most frequent fault of the last half minute, if there was any.
+	// FailureReason says why the requests of a route to this upstream fail, if they do.
 	FailureReason failure.Reason `json:"failureReason,omitempty"`
 	// Clusters is missing unless several clusters may serve the upstream.
 	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
@@ -83,6 +88,7 @@ func ListAll(ctx context.Context, proxy Proxy, configured []*model.Upstream) (Li
 		summary.Queued = live.Queued
 		summary.Panic = live.Panic
 		summary.FailureReason = live.FailureReason
+		summary.Verdict = judgeUpstream(summary, live.IsAnswering)
 		out.Upstreams = append(out.Upstreams, summary)
 	}
 	return out, nil

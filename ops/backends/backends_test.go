@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/model"
+	"headgate/internal/health"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -68,6 +69,12 @@ func TestListAllAndPeersOf(t *testing.T) {
 		{Upstream: "shop/web/80", Peers: 2, Draining: 1, Down: 1, Ejected: 1, InFlight: 3, Panic: true},
 		{Upstream: "shop/web/80#0a1b", Peers: 1, InFlightUnknown: true}, {Upstream: "shop/web2/80", Peers: 1, Down: 1, InFlightUnknown: true},
 	}}
+	for i, verdict := range []health.Verdict{
+		{Tone: health.Bad, Text: "no ready pods"}, {Tone: health.Bad, Text: "most are down or ejected"},
+		{Tone: health.Neutral, Text: "no recent success"}, {Tone: health.Bad, Text: "all are down"},
+	} {
+		want.Upstreams[i].Verdict = verdict
+	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
 	}

@@ -15,6 +15,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/internal/health"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/luapush"
 )
@@ -40,6 +41,8 @@ type Pod struct {
 	Node    string `json:"node,omitempty"`
 	Cluster string `json:"cluster,omitempty"`
 	State   State  `json:"state"`
+	// Verdict is the state to show.
+	Verdict health.Verdict `json:"verdict"`
 	// Why explains every state but "up".
 	Why string `json:"why,omitempty"`
 	// Checked is set if this host runs active health checks of the pod.
@@ -73,7 +76,9 @@ func ListWorstFirst(ctx context.Context, proxy Proxy, configured []*model.Upstre
 	list, err := ListAll(ctx, proxy, configured)
 	if err != nil {
 		for _, u := range configured {
-			list.Upstreams = append(list.Upstreams, summarize(u))
+			summary := summarize(u)
+			summary.Verdict = judgeUpstream(summary, false)
+			list.Upstreams = append(list.Upstreams, summary)
 		}
 	}
 	slices.SortStableFunc(list.Upstreams, func(a, b Upstream) int { return b.severity() - a.severity() })
@@ -85,7 +90,7 @@ func (u Upstream) severity() int {
 	if u.Panic || allPeersDown {
 		return 2
 	}
-	if u.Down+u.Ejected+u.Queued > 0 {
+	if u.Down+u.Ejected+u.Queued > 0 || u.FailureReason != "" {
 		return 1
 	}
 	return 0
@@ -129,7 +134,7 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 		endpoints := cluster.endpoints(serviceKey)
 		peerPods := podsOfPeers(cluster.upstream, liveView, endpoints)
 		for _, pod := range slices.Concat(peerPods, nonPeerPods(built, cluster, endpoints)) {
-			pod.Cluster = cluster.name
+			pod.Cluster, pod.Verdict = cluster.name, judgePod(pod)
 			pods = append(pods, pod)
 		}
 	}
@@ -214,18 +219,17 @@ func nonPeerPods(built *compose.Result, cluster clusterPart, endpoints []snapsho
 	usesNodePortOrClusterIP := slices.ContainsFunc(u.Peers, func(p model.Peer) bool { return !couldServe[p.Address.Addr()] })
 	// A dual-stack pod has two endpoints, so identify a pod by its name.
 	alreadyListed := map[string]bool{}
-	identity := func(e snapshot.Endpoint) string { return cmp.Or(e.Pod, e.Addresses[0].String()) }
 	for _, e := range endpoints {
 		if isPeer[e.Addresses[0].Unmap()] {
-			alreadyListed[identity(e)] = true
+			alreadyListed[podIdentity(e)] = true
 		}
 	}
 	var pods []Pod
 	for _, e := range endpoints {
-		if alreadyListed[identity(e)] {
+		if alreadyListed[podIdentity(e)] {
 			continue
 		}
-		alreadyListed[identity(e)] = true
+		alreadyListed[podIdentity(e)] = true
 		p := Pod{Address: e.Addresses[0].String(), Name: e.Pod, Node: e.Node}
 		switch {
 		case !e.Ready && e.Terminating:
@@ -248,3 +252,5 @@ func nonPeerPods(built *compose.Result, cluster clusterPart, endpoints []snapsho
 	}
 	return pods
 }
+
+func podIdentity(e snapshot.Endpoint) string { return cmp.Or(e.Pod, e.Addresses[0].String()) }

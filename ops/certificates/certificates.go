@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/internal/health"
 	"headgate/sync/assemble"
 )
 
@@ -31,6 +32,8 @@ type Certificate struct {
 	// ExpiresSoon is true in the last sixth of the lifetime, and at most 30 days ahead, like the alert HeadgateCertificateExpiresSoon.
 	ExpiresSoon bool   `json:"expiresSoon,omitempty"`
 	Issuer      string `json:"issuer,omitempty"`
+	// Verdict is the state to show.
+	Verdict health.Verdict `json:"verdict"`
 	// Names lists the first 20 DNS names in the certificate, and Hosts the first 20 hosts that use it. The counts are the totals.
 	Names     []string         `json:"names,omitempty"`
 	NameCount int              `json:"nameCount"`
@@ -170,5 +173,27 @@ func (u Use) Describe(problems []problem.Problem, now time.Time) Certificate {
 		c.Names = leaf.DNSNames[:min(len(leaf.DNSNames), maxNames)]
 		c.NameCount = len(leaf.DNSNames)
 	}
+	c.Verdict = judge(c, u.certificate.NotBefore, now)
 	return c
+}
+
+func judge(c Certificate, notBefore, now time.Time) health.Verdict {
+	evidence := health.Evidence{Success: "valid"}
+	switch {
+	case c.NotAfter.IsZero() && c.ACME != nil:
+		evidence.Warning = "not issued"
+	case c.NotAfter.IsZero():
+		evidence.Warning = "not known"
+	case c.NotAfter.Before(now):
+		evidence.Fault = "expired"
+	case notBefore.After(now):
+		evidence.Warning = "not valid yet"
+	case c.ExpiresSoon:
+		evidence.Warning = "expires soon"
+	case c.ACME != nil && c.ACME.State == acme.Failing:
+		evidence.Warning = "renewal fails"
+	case len(c.Problems) > 0:
+		evidence.Warning = c.Problems[0].Reason
+	}
+	return health.Judge(evidence)
 }

@@ -4,7 +4,8 @@ import (
 	"slices"
 
 	"headgate/internal/health"
-	"headgate/ops/symptoms"
+	"headgate/internal/units"
+	"headgate/sync/telemetry/traffic"
 )
 
 // maxItemsPerCategory limits the attention list, so that a thousand broken Ingresses do not hide an expiring certificate.
@@ -15,10 +16,10 @@ type category struct {
 	topic    string
 }
 
-func listAttentionItems(f Facts) (items []Attention, omitted int) {
+func listAttentionItems(f Facts, conditions health.List) (items []Attention, omitted int) {
 	items = []Attention{}
 	counts := map[category]int{}
-	for _, item := range Causes(f.Status, f.conditions()) {
+	for _, item := range Causes(f.Status, conditions) {
 		key := category{item.Severity, item.Topic}
 		if counts[key]++; counts[key] > maxItemsPerCategory {
 			omitted++
@@ -30,14 +31,29 @@ func listAttentionItems(f Facts) (items []Attention, omitted int) {
 	return items, omitted
 }
 
-// conditions returns the host's health conditions. It recomputes those about failing routes from the traffic that the overview shows. That
-// may be the traffic of all hosts of the group, while f.Status covers only this host.
-func (f Facts) conditions() health.List {
-	shownTraffic := f.Traffic
-	if f.GroupTraffic != nil {
-		shownTraffic = f.GroupTraffic.Traffic
+// siteTraffic is never restricted to one host, or the view of a standby would look calm during an outage.
+func (f Facts) siteTraffic() traffic.Traffic {
+	if f.WholeGroup != nil {
+		return f.WholeGroup.Traffic
 	}
-	otherConditions := f.Status.AllConditions().Without(health.RouteFailing)
-	failingRoutes := symptoms.FailingRoutes(shownTraffic, f.RejectionReason)
-	return append(otherConditions, failingRoutes...)
+	return f.Traffic
+}
+
+func judgeSite(o Overview, f Facts) health.Verdict {
+	evidence := health.Evidence{Otherwise: "No issue is known, but no recent request has succeeded"}
+	if count := len(o.Attention) + o.MoreAttention; count == 1 {
+		evidence.Report(o.Attention[0].Severity, "1 issue needs attention")
+	} else if count > 1 {
+		evidence.Report(o.Attention[0].Severity, units.FormatCount(count, "issue")+" need attention")
+	}
+	if len(o.Queues) > 0 {
+		evidence.Report(Warning, "Requests wait for free pods")
+	}
+	switch site := f.siteTraffic(); {
+	case site.Unavailable != "":
+		evidence.Otherwise = "No issue is known, but requests are not counted"
+	case site.HasAnswers || f.Status.HealthChecks.Up > 0:
+		evidence.Success = "Nothing needs attention"
+	}
+	return health.Judge(evidence)
 }

@@ -115,12 +115,16 @@ func indexOfCause(c health.Condition, all health.List, served admin.Counts) int 
 		return firstWith(health.PodsNotReady)
 	case c.Code == health.PodsNotReady:
 		return slices.IndexFunc(all, func(other health.Condition) bool { return failsWithoutEndpoints(other) && other.Service == c.Service })
-	case c.Code == health.RouteFailing && c.Service != "":
+	case isAboutRequests(c) && c.Service != "":
 		return slices.IndexFunc(all, func(other health.Condition) bool {
 			return other.FailureReason == c.FailureReason && other.Service == c.Service && other.ServicePort == c.ServicePort
 		})
 	}
 	return -1
+}
+
+func isAboutRequests(c health.Condition) bool {
+	return c.Code == health.RouteFailing || c.Code == health.RouteUnanswered
 }
 
 func failsWithoutEndpoints(c health.Condition) bool {
@@ -129,7 +133,7 @@ func failsWithoutEndpoints(c health.Condition) bool {
 
 func describeEffect(c health.Condition) string {
 	switch {
-	case c.Code != health.RouteFailing:
+	case !isAboutRequests(c):
 		return admin.OneLine(c.Message)
 	case c.ProblemID == "":
 		return admin.OneLine("requests for " + cmp.Or(c.Subject, "any host") + " are failing too")

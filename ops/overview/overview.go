@@ -9,6 +9,7 @@ import (
 	"headgate/api/vipclient"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
+	"headgate/internal/health"
 	"headgate/ops/symptoms"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/speaker"
@@ -30,9 +31,11 @@ type Facts struct {
 	Upstreams []*model.Upstream
 	// Leases record which Gateway or Service holds each address of the address pools.
 	Leases []ipam.Lease
-	// GroupTraffic is the combined traffic of all hosts. It may be nil.
-	GroupTraffic *traffic.GroupTraffic
-	Queues       []traffic.Queue
+	// WholeGroup is the combined traffic of all hosts, and GroupTraffic the part of it that was asked for. Both may be nil.
+	WholeGroup, GroupTraffic *traffic.GroupTraffic
+	// Reports has what the other hosts say about themselves, by name.
+	Reports map[string]health.HostReport
+	Queues  []traffic.Queue
 	// OpenConnections is set while this host is drained, if they can be counted.
 	OpenConnections *int
 	// RejectionReason returns the reason why the gateway itself rejects requests on a route, or "" if it does not.
@@ -70,18 +73,10 @@ func Of(f Facts) Overview {
 	}
 	fillUsedBy(result.VIPs, f.Leases)
 	result.Services, result.Pods = f.countBackends()
-	result.Attention, result.MoreAttention = listAttentionItems(f)
-	self := EdgeHost{Name: result.Host, Self: true, State: status.AllConditions().State(), Since: status.Started, Grade: status.Grade}
-	self.Drained, self.Reason, self.OpenConnections = f.Group.Draining, f.localReason(), f.OpenConnections
-	result.Hosts = []EdgeHost{self}
-	for _, member := range f.Group.Members {
-		h := EdgeHost{Name: string(member.Host), State: vipclient.StateOf(member), Since: member.Since, Grade: member.Grade}
-		h.Drained, h.Reason = member.Draining, memberReason(member)
-		result.Hosts = append(result.Hosts, h)
-	}
-	for i, h := range result.Hosts {
-		result.Hosts[i].Owns = f.Group.CountVIPsOf(h.Name)
-	}
+	conditions := symptoms.ShownConditions(status.AllConditions(), f.siteTraffic(), f.RejectionReason)
+	result.Attention, result.MoreAttention = listAttentionItems(f, conditions)
+	result.Verdict = judgeSite(result, f)
+	result.Hosts = f.describeHosts(result.Host, conditions)
 	return result
 }
 

@@ -24,6 +24,8 @@ type Overview struct {
 	// Services and Pods count the distinct Services and pods behind all upstreams. Backends that are named by a URL are not counted.
 	Services int `json:"services"`
 	Pods     int `json:"pods"`
+	// Verdict is the headline. It covers the whole group.
+	Verdict health.Verdict `json:"verdict"`
 	// Attention lists the issues that need an operator, the most urgent first. MoreAttention counts the issues omitted from the list.
 	Attention     []Attention      `json:"attention"`
 	MoreAttention int              `json:"moreAttention"`
@@ -72,8 +74,11 @@ type Attention struct {
 type EdgeHost struct {
 	Name string `json:"name"`
 	Self bool   `json:"self"`
-	// State is the host's state as `headgate status` shows it. For another host, it is based only on that host's heartbeats.
-	State health.State `json:"state"`
+	// State is the host's state as `headgate status` shows it. If another host does not report it, its heartbeats decide.
+	State   health.State   `json:"state"`
+	Verdict health.Verdict `json:"verdict"`
+	// Drain says whether a drained host can be stopped. It is omitted if that is not known.
+	Drain health.Verdict `json:"drain,omitzero"`
 	// Drained is also set if a fault makes State degraded.
 	Drained bool   `json:"drained,omitempty"`
 	Reason  string `json:"reason,omitempty"`

@@ -15,14 +15,14 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// WithFailures returns a table that also knows why requests fail. failures must be sorted by failure.Rank.
-func (t Table) WithFailures(failures []failure.Summary) Table {
+// WithFailures returns a table that also knows why requests fail. Both lists must be sorted by failure.Rank.
+func (t Table) WithFailures(failures, unanswered []failure.Summary) Table {
 	t.failures = failures
-	t.faults = map[traffic.RouteKey]failure.Reason{}
-	for _, summary := range slices.Backward(failures) {
+	t.faults = map[traffic.RouteKey]symptoms.Trouble{}
+	for _, trouble := range slices.Backward(symptoms.Troubles(failures, unanswered)) {
 		// Paths share their statistics, so only the model knows which of them is closed.
-		if summary.Class == failure.Fault && summary.Share() >= symptoms.MinErrorShare && summary.Reason != failure.RouteClosed {
-			t.faults[traffic.RouteOf(summary)] = summary.Reason
+		if trouble.Reason != failure.RouteClosed {
+			t.faults[traffic.RouteOf(trouble.Summary)] = trouble
 		}
 	}
 	return t
@@ -36,7 +36,24 @@ func (t Table) faultOf(host *model.Host, route *model.Route) failure.Reason {
 	if len(t.faults) == 0 { // A search of a healthy site then allocates no keys.
 		return ""
 	}
-	return t.faults[trafficKey(host, route.Source)]
+	return t.faults[trafficKey(host, route.Source)].Reason
+}
+
+func (t Table) judge(hit Hit, cause string, severity health.Severity) health.Verdict {
+	evidence := health.Evidence{Otherwise: "no recent success"}
+	evidence.Report(severity, cause)
+	isAnswering := func(route *model.Route) bool { return t.IsAnswering(hit.host.Name, route.Source) }
+	if t.IsAnswering != nil && hit.shadow == nil && slices.ContainsFunc(hit.variants, isAnswering) {
+		evidence.Success = "answers"
+	}
+	return health.Judge(evidence)
+}
+
+// servesExpiredCertificate is false if the host has a better certificate than the one that its object names.
+func (t Table) servesExpiredCertificate(host *model.Host) bool {
+	return slices.ContainsFunc(t.Model.Certificates, func(c *model.Certificate) bool {
+		return c.ID == host.Certificate && c.NotAfter.Before(t.Now)
+	})
 }
 
 // worstCause prefers what makes requests fail to the problems, which may be harmless.
@@ -54,12 +71,19 @@ func (t Table) worstCause(hit Hit, problems []admin.Problem) (string, health.Sev
 			}
 			reason = failure.NoEndpoints
 		}
+		if reason == failure.ClientGaveUp {
+			return string(reason), t.faults[trafficKey(hit.host, route.Source)].Severity
+		}
 		if reason != "" {
 			return string(reason), health.Critical
 		}
 	}
 	if len(problems) == 0 {
 		return "", ""
+	}
+	isExpiry := func(p admin.Problem) bool { return p.Reason == string(problem.CertificateExpired) }
+	if slices.ContainsFunc(problems, isExpiry) && t.servesExpiredCertificate(hit.host) { // The object works, but clients fail.
+		return string(problem.CertificateExpired), health.Critical
 	}
 	worst := problems[max(0, slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning }))]
 	return worst.Reason, worst.Severity()

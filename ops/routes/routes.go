@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"headgate/api/admin"
 	"headgate/gateway/failure"
@@ -18,6 +19,7 @@ import (
 	"headgate/gateway/routecheck"
 	"headgate/gateway/snapshot"
 	"headgate/internal/health"
+	"headgate/ops/symptoms"
 	"headgate/sync/assemble"
 	"headgate/sync/telemetry/traffic"
 )
@@ -58,6 +60,8 @@ type Route struct {
 	// Cause names the most serious fault of the route. It and Severity are empty if there is none.
 	Cause    string          `json:"cause,omitempty"`
 	Severity health.Severity `json:"severity,omitempty"`
+	// Verdict is the state to show.
+	Verdict health.Verdict `json:"verdict"`
 	// Features has the Filters in words for people, which may change in any release.
 	Features []string `json:"features,omitempty"`
 }
@@ -90,10 +94,13 @@ type Table struct {
 	// Problems are sorted.
 	Problems []problem.Problem
 	Traffic  func(model.HostName, ...model.Source) traffic.Figures
+	// IsAnswering reports whether the latest request of a route has succeeded. It may be nil.
+	IsAnswering func(model.HostName, model.Source) bool
+	Now         time.Time
 	// Salt keeps hidden match values from being guessed. Links contain their hashes, so it must stay the same across restarts.
 	Salt string
 	// faults has the most frequent reason of each route whose requests are failing.
-	faults   map[traffic.RouteKey]failure.Reason
+	faults   map[traffic.RouteKey]symptoms.Trouble
 	failures []failure.Summary
 	// endpointCounts is set only during a search that needs the count of every route, because a map is faster than the model's tree.
 	endpointCounts map[model.UpstreamID]int
@@ -124,6 +131,7 @@ func (t Table) Describe(hit Hit) Route {
 	}
 	t.addVariants(&out, hit)
 	out.Cause, out.Severity = t.worstCause(hit, out.Problems)
+	out.Verdict = t.judge(hit, out.Cause, out.Severity)
 	for _, name := range out.Filters {
 		out.Features = appendMissing(out.Features, []string{featureName(name)})
 	}

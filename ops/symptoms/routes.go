@@ -38,7 +38,7 @@ func FailingRoutes(t traffic.Traffic, whyClosed WhyClosed) (list health.List) {
 	for _, route := range t.Failing {
 		hasRoute := route.Service != "" // Errors that belong to no route, such as 505, are ignored, because any client can cause them.
 		errorCount := math.Round(route.ErrorShare * float64(route.Requests))
-		if !hasRoute || !exceedsThresholds(errorCount, route.ErrorShare) {
+		if !hasRoute || !exceedsThresholds(errorCount, route.ErrorShare) || hasRecovered(route.RouteKey, t.Failures) {
 			continue
 		}
 		reported[route.RouteKey] = true
@@ -48,7 +48,7 @@ func FailingRoutes(t traffic.Traffic, whyClosed WhyClosed) (list health.List) {
 	for _, summary := range slices.Concat(t.Failures, t.Streaks) {
 		isFrequentFault := summary.Class == failure.Fault && exceedsThresholds(float64(summary.Failed), summary.Share())
 		hasRoute := summary.Object != ""
-		if !isFrequentFault || !hasRoute {
+		if !isFrequentFault || !hasRoute || summary.Ended {
 			continue
 		}
 		if !reported[traffic.RouteOf(summary)] && len(list) < maxConditions {
@@ -57,6 +57,19 @@ func FailingRoutes(t traffic.Traffic, whyClosed WhyClosed) (list health.List) {
 		}
 	}
 	return list
+}
+
+// hasRecovered reports whether all server errors in a route's figures belong to an outage that has ended.
+func hasRecovered(route traffic.RouteKey, failures []failure.Summary) (recovered bool) {
+	for _, summary := range failures {
+		if traffic.RouteOf(summary) == route && summary.Failed > 0 && failure.Describe(summary.Reason).CanBeServerError() {
+			if !summary.Ended || summary.Class != failure.Fault {
+				return false
+			}
+			recovered = true
+		}
+	}
+	return recovered
 }
 
 func withRoute(condition health.Condition, route traffic.RouteKey) health.Condition {

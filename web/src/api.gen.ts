@@ -994,6 +994,7 @@ export interface CertificatesCertificate {
   notAfter?: string;
   expiresSoon?: boolean;
   issuer?: string;
+  verdict: HealthVerdict;
   names?: string[];
   nameCount: number;
   hosts?: string[];
@@ -1331,6 +1332,7 @@ export interface FailureSummary {
   last: string;
   failed: number;
   requests: number;
+  ended?: boolean;
 }
 
 export interface FloatingAssignment {
@@ -1482,6 +1484,11 @@ export interface HealthCondition {
   gradeDetail?: string;
 }
 
+export interface HealthVerdict {
+  tone: string;
+  text: string;
+}
+
 export interface HomeChange {
   from: string;
   to: string;
@@ -1515,6 +1522,13 @@ export interface LuapushPeer {
   cluster?: string;
 }
 
+export interface LuapushPeerTraffic {
+  shareOfRequests: number;
+  shareOfErrors: number;
+  errorRate: number;
+  isAnswering: boolean;
+}
+
 export interface LuapushPeerView {
   address: string;
   weight: number;
@@ -1530,6 +1544,7 @@ export interface LuapushPeerView {
   ewmaMs: number;
   lastError?: FailureEndpointError;
   latencyMs?: number;
+  recent?: LuapushPeerTraffic;
   pod?: string;
 }
 
@@ -1602,6 +1617,8 @@ export interface OverviewEdgeHost {
   name: string;
   self: boolean;
   state: string;
+  verdict: HealthVerdict;
+  drain?: HealthVerdict;
   drained?: boolean;
   reason?: string;
   openConnections?: number;
@@ -1620,6 +1637,7 @@ export interface OverviewOverview {
   counts: AdminCounts;
   services: number;
   pods: number;
+  verdict: HealthVerdict;
   attention: OverviewAttention[] | null;
   moreAttention: number;
   resources?: AdminResource[];
@@ -1693,6 +1711,7 @@ export interface PeersPod {
   node?: string;
   cluster?: string;
   state: string;
+  verdict: HealthVerdict;
   why?: string;
   checked?: boolean;
   peer?: LuapushPeerView;
@@ -1723,6 +1742,8 @@ export interface PeersUpstream {
   ejected: number;
   inFlight: number;
   panic: boolean;
+  verdict: HealthVerdict;
+  unready?: number;
   queued?: number;
   inFlightUnknown?: boolean;
   failureReason?: string;
@@ -1978,6 +1999,7 @@ export interface RoutesRoute {
   problems?: AdminProblem[];
   cause?: string;
   severity?: string;
+  verdict: HealthVerdict;
   features?: string[];
 }
 
@@ -2160,6 +2182,8 @@ export interface TrafficGroupTraffic {
   failing: TrafficRouteFigures[] | null;
   failures?: FailureSummary[];
   streaks?: FailureSummary[];
+  unanswered?: FailureSummary[];
+  hasAnswers?: boolean;
 }
 
 export interface TrafficHostTraffic {
@@ -2207,4 +2231,6 @@ export interface TrafficTraffic {
   failing: TrafficRouteFigures[] | null;
   failures?: FailureSummary[];
   streaks?: FailureSummary[];
+  unanswered?: FailureSummary[];
+  hasAnswers?: boolean;
 }

@@ -50,6 +50,7 @@ function Frame({ overview, error, away, waiting }: Daemon) {
 
   const section = sections.find(({ page }) => page === place.page.split("/")[0]);
   const open = (overview?.attention?.length ?? 0) + (overview?.moreAttention ?? 0);
+  const stale = away || waiting;
   const mark = away ? "(offline) " : open > 0 ? `(${open}) ` : "";
   const title = `${mark}${section?.title ?? "Not found"} · ${overview?.host ?? "headgate"}`;
   useLayoutEffect(() => {
@@ -85,7 +86,7 @@ function Frame({ overview, error, away, waiting }: Daemon) {
           </button>
         </div>
       </header>
-      <main class={away ? "stack stale" : "stack"}>
+      <main class={stale ? "stack stale" : "stack"}>
         <Failure error={signOut.error && `You are still signed in. ${signOut.error} Sign out again later, or delete this site's data.`} />
         <Failure error={error} />
         {session && <UsedLink role={session.role} />}
@@ -94,7 +95,7 @@ function Frame({ overview, error, away, waiting }: Daemon) {
         )}
         {away ? <DaemonAway since={overview?.time} /> : overview && <SourceAway source={overview.source} />}
         {overview && showsRequests(place.page) && <OnlyThisHost overview={overview} />}
-        <Page {...place} overview={overview} away={away} />
+        <Page {...place} overview={overview} stale={stale} />
       </main>
       {help && <Keys onClose={() => setHelp(false)} />}
     </ConfirmProvider>
@@ -142,7 +143,7 @@ function DaemonAway({ since }: { since: string | undefined }) {
       <strong>The daemon does not answer.</strong>{" "}
       {since && (
         <>
-          This page shows the data from <Moment time={since} />, and keeps trying to reconnect.{" "}
+          Its last answer was at <Moment time={since} />, and this page keeps trying to reconnect.{" "}
         </>
       )}
       nginx and the VIPs do not need the daemon. Check your connection or SSH tunnel, then <code>systemctl status headgate</code>.

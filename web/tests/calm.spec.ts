@@ -37,7 +37,7 @@ test("one host shows what its clients get", async ({ page, gateway }) => {
 
   await test.step("a pod that has had no request is not green", async () => {
     await open("services/pods?upstream=shop/dead/80");
-    await expect(row(page, "dead-2").locator(".badge.idle")).toHaveText("up");
+    await expect(row(page, "dead-2").locator(".badge.idle")).toHaveText("no recent success");
   });
 
   await test.step("a quiet site whose requests all fail needs attention, and its details lead to its route", async () => {
@@ -92,14 +92,20 @@ test("one host shows what its clients get", async ({ page, gateway }) => {
     await expect(main.locator(".notice.bad")).toContainText(/^Clients reject the certificate, because it is not valid yet/);
     await expect(main).toContainText(/This answer is from \d\d:\d\d/);
     await open("certificates?q=early");
+    await expect(row(page, "shop/early").locator(".badge.warn").last()).toHaveText("not valid yet");
+    await expect(row(page, "shop/early").locator(".badge.good")).toHaveCount(0);
     const issuer = row(page, "shop/early").locator(".words");
     expect(await issuer.evaluate((text) => text.getClientRects().length)).toBe(1);
   });
 
   await test.step("a frozen daemon is noticed long before its request times out", async () => {
+    await open("");
+    await expect(card(page, "Edge hosts")).toBeVisible();
     gateway.daemon?.kill("SIGSTOP");
     try {
       await expect(page.getByRole("banner")).toContainText("waiting for the daemon");
+      expect(await page.getByRole("heading", { level: 1 }).innerText()).toBe("The last good state");
+      expect(await main.getAttribute("class")).toContain("stale");
     } finally {
       gateway.daemon?.kill("SIGCONT");
     }
@@ -121,6 +127,10 @@ test("one host shows what its clients get", async ({ page, gateway }) => {
     expect(await gateway.command("status")).toContain("PodsNotReady");
     await gateway.signIn(page);
     await expect((await issue(page, "CertificateExpired")).locator(".badge")).toHaveText("error");
+    await open("routes?q=late");
+    await expect(row(page, "late.example.com").locator(".badge.bad")).toHaveText("CertificateExpired");
+    await open("services");
+    await expect(row(page, "shop/dead/80").locator("[data-label=Pods], [data-label='Not ready']")).toHaveText(["1", "1"]);
   });
 });
 

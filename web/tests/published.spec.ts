@@ -37,7 +37,7 @@ test("the dashboard works under dashboard.url, through the host's own nginx", as
 
   await test.step("an action is recorded with the client's address", async () => {
     await follow(page, "Overview");
-    await expect(page.getByRole("heading", { level: 1 })).toHaveText("Nothing needs attention");
+    await expect(page.getByRole("heading", { level: 1 })).toHaveText(/^(Nothing needs attention|No issue is known)/);
     await page.getByRole("button", { name: "Set log level" }).press("Enter");
     await confirm(page, "good", "The log level is debug");
     await page.goto(`${url}/#/changes/steering`);

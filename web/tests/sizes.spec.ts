@@ -33,7 +33,7 @@ test("a viewer sees no routes, then 50,000", async ({ page, gateway }) => {
       Services: "No route leads",
       "TCP and UDP services": "There are no",
       VIPs: "no VIP",
-      Overview: "Nothing needs attention",
+      Overview: "No issue is known",
     })) {
       await follow(page, link);
       await expect(main).toContainText(text);

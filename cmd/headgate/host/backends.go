@@ -19,8 +19,8 @@ func newBackends() *cobra.Command {
 		Short:             "List the Service ports, or show the endpoints of one",
 		ValidArgsFunction: cli.CompleteArgs(upstreamNames),
 		Long: `backends lists the Service ports that get requests from this host. With an argument it shows each
-endpoint. LATENCY is its mean time to the response headers, sampled over the last two minutes. SHARE is the part of
-its weight that is in effect (less than 100% during a slow start). "-" means not measured. States:
+endpoint. LATENCY is its mean time to the response headers, and REQUESTS and ERRORS are its shares of those of all
+endpoints, sampled over the last two minutes. "-" means not measured. States:
 
   up        gets requests
   draining  its pod is terminating: it keeps sticky sessions, and gets new requests only if no other endpoint is left

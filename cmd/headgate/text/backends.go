@@ -64,15 +64,19 @@ func Endpoints(w io.Writer, u luapush.UpstreamPeers) error {
 		fmt.Fprintln(w, "clusters:", formatClusterShares(u.Clusters))
 	}
 	if len(u.Peers) > 0 {
-		fmt.Fprintln(table, "ADDRESS\tPOD\tWEIGHT\tSTATE\tIN FLIGHT\tLATENCY\tFAILURES\tSHARE\tLAST ERROR")
+		fmt.Fprintln(table, "ADDRESS\tPOD\tWEIGHT\tSTATE\tIN FLIGHT\tLATENCY\tFAILURES\tREQUESTS\tERRORS\tLAST ERROR")
 	}
 	for _, p := range u.Peers {
 		address := addressInCluster(p.Address, p.Cluster)
 		// An ejection resets the number of failures, so show "-" instead of a misleading 0.
 		failures := ifElse(p.EjectedMs > 0 && p.Failures == 0, "-", fmt.Sprint(p.Failures))
 		inFlight := ifElse(p.InFlightUnknown, "-", fmt.Sprint(p.InFlight))
-		fmt.Fprintf(table, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%.0f%%\t%s\n",
-			address, cmp.Or(p.Pod, "-"), p.Weight, peerState(p), inFlight, formatMeanLatency(p.LatencyMs), failures, 100*p.Share,
+		requests, errors := "-", "-"
+		if p.Recent != nil {
+			requests, errors = formatPercent(p.Recent.ShareOfRequests), formatPercent(p.Recent.ShareOfErrors)
+		}
+		fmt.Fprintf(table, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
+			address, cmp.Or(p.Pod, "-"), p.Weight, peerState(p), inFlight, formatMeanLatency(p.LatencyMs), failures, requests, errors,
 			formatLastError(p.LastError))
 	}
 	if err := table.Flush(); err != nil {
@@ -114,6 +118,9 @@ func peerState(p luapush.PeerView) string {
 	if p.EjectedMs > 0 {
 		remaining := time.Duration(p.EjectedMs) * time.Millisecond
 		words = append(words, fmt.Sprintf("ejected for %s (%d so far)", remaining.Round(time.Second/10), p.Ejections))
+	}
+	if p.Share > 0 && p.Share < 1 {
+		words = append(words, fmt.Sprintf("slow start at %.0f%%", 100*p.Share))
 	}
 	if len(words) == 0 {
 		return "up"

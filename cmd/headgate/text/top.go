@@ -87,7 +87,7 @@ func (v TopView) limitRows(n int) int {
 
 func (v TopView) printAttentionItems(w io.Writer, o overview.Overview) {
 	if len(o.Attention) == 0 {
-		fmt.Fprintln(w, "Nothing needs attention"+ifElse(o.Traffic.Unavailable == "", ".", ", but requests are not counted."))
+		fmt.Fprintln(w, cmp.Or(o.Verdict.Text, "No issue is known")+".") // A daemon of release 1.2 sends no verdict.
 	}
 	shown := v.limitRows(len(o.Attention))
 	for _, a := range o.Attention[:shown] {
@@ -193,7 +193,7 @@ func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
 		if h.State == health.Degraded && rating.Level() > bestLevel {
 			reason = "grade " + h.Grade.String()
 		}
-		state := formatState(h.State) + ifElse(reason != "", ": "+reason, "")
+		state := formatState(h.State) + ifElse(reason != "", ": "+reason, "") + ifElse(h.Drain.Text != "", "; "+h.Drain.Text, "")
 		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), formatHostRate(o.GroupTraffic, h.Name), admin.OneLine(state))
 	}
 	shown := v.limitRows(len(o.VIPs))

@@ -55,8 +55,9 @@ function _M.new(deps)
         -- Only the requests of Gateway API routes have an entry in long_streams. The result is valid until the response begins.
         is_gateway_route = function() return long_streams[request_key()] ~= nil end,
         was_abandoned = function() return long_streams[request_key()] == ABANDONED end,
-        -- upstream/open_requests.lua reads these two tables directly.
+        -- upstream/open_requests.lua reads these three tables directly.
         upstreams = upstreams,
+        labels = labels,
         long_streams = long_streams,
         ABANDONED = ABANDONED,
         forget = function()

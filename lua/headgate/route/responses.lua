@@ -11,6 +11,7 @@ local spelling = require "headgate.http.spelling"
 local _M = {}
 
 local NO_CONTENT, FIRST_STATUS_WITH_PAGE = 204, 300
+local CLIENT_CLOSED = 499
 local BODIES = {
     [400] = "400 Bad Request\n",
     [403] = "403 Forbidden\n",
@@ -49,6 +50,10 @@ function _M.new(deps)
     -- may still have a response.
     -- @treturn boolean true if a response was sent
     local function reject_unavailable(r, reason, retry_after)
+        if reason == "client-gave-up" then -- Nobody gets the response, so it must not count as a server error.
+            reasons.exit(ngx, CLIENT_CLOSED, reason)
+            return true
+        end
         if r and r.cache and not r.explaining then -- a dry run by `headgate explain` does not use the cache
             r.retry_after = retry_after
             r.cache_only = true

@@ -41,10 +41,6 @@ function _M.new(deps)
         }
     end
 
-    local function asks_for_stream()
-        return (get("headgate_upgrade") or "") ~= "" or (get("http_accept") or ""):lower():find("text/event-stream", 1, true) ~= nil
-    end
-
     --- Once a class has MAX_GROUPS groups, all further routes share one overflow group for each reason.
     local function find_group(reason, class_usage)
         local route = deps.label() or ""
@@ -66,9 +62,6 @@ function _M.new(deps)
         local group = find_group(reason, class_usage)
         group.count = group.count + 1
         if class == "fault" then
-            if asks_for_stream() then
-                group.streams = (group.streams or 0) + 1
-            end
             local failed_endpoints = get("headgate_failed_at") or ""
             for endpoint in failed_endpoints:gmatch("%S+") do
                 group.endpoints = group.endpoints or {}

@@ -25,9 +25,12 @@ local DURATION_SLOT, UPSTREAM_TIME_SLOT = series_store.DURATION_SLOT, series_sto
 local ROUTE_SLOTS, CODES_PER_STATUS = series_store.ROUTE_SLOTS, series_store.CODES_PER_STATUS
 local bucket_of = series_store.bucket
 
--- The number of named fields in an entry: label, is_dirty, requests, codes and failures.
-local ENTRY_FIELDS = 5
+-- The number of named fields in an entry: label, is_dirty, requests, codes, failures, failed_tries and has_open_answer.
+local ENTRY_FIELDS = 7
 local SWITCHING_PROTOCOLS = 101
+local FIRST_STATUS, FIRST_ERROR_STATUS = 100, 400
+-- A pod that rejects a request works.
+local CLIENT_ERRORS_OF_PODS = { ["application-400"] = true, ["application-4xx"] = true }
 local LOCK_SECONDS = 1
 -- The most attempts to take that lock. They are a millisecond apart, so they outlast the lock of a dead worker.
 local LOCK_ATTEMPTS = 2000
@@ -158,16 +161,29 @@ local function untrack_upgrade(self)
     end
 end
 
+--- A response counts as an answer from its headers on, even if it is cut off later.
+local function count_failure(entry, status, reason, upstream_seconds)
+    entry.failures = entry.failures or {}
+    entry.failures[reason] = (entry.failures[reason] or 0) + 1
+    local is_answer = status >= FIRST_STATUS and status < FIRST_ERROR_STATUS or CLIENT_ERRORS_OF_PODS[reason]
+    if upstream_seconds and not is_answer then
+        entry.failed_tries = (entry.failed_tries or 0) + 1
+    end
+end
+
+--- Note that a pod has answered a request that is still open. A stream may not reach the log phase for hours.
+function _M:note_open_answer(label)
+    local entry = self.entries[label] or acquire_entry(self, label)
+    mark_dirty(self, entry)
+    entry.has_open_answer = true
+end
+
 --- Call this in the log phase.
 function _M:count(status, reason)
     local get, get_integer = self.get, self.get_integer
     local label = self.handover.label() or ""
     local entry = self.entries[label] or acquire_entry(self, label)
     mark_dirty(self, entry)
-    if reason then
-        entry.failures = entry.failures or {}
-        entry.failures[reason] = (entry.failures[reason] or 0) + 1
-    end
     local codes = entry.codes
     local code = status * CODES_PER_STATUS + (method_number[get("request_method")] or OTHER_METHOD)
     codes[code] = (codes[code] or 0) + 1
@@ -187,6 +203,9 @@ function _M:count(status, reason)
             entry[UPSTREAM_TIME_SLOT] = entry[UPSTREAM_TIME_SLOT] + upstream_seconds
             entry[bucket_slot] = entry[bucket_slot] + 1
         end
+    end
+    if reason then
+        count_failure(entry, status, reason, upstream_seconds)
     end
     entry.requests = entry.requests + 1
     if self.clients then
@@ -213,6 +232,9 @@ local function reset_entry(entry, traffic)
     end
     if traffic and #entry == ROUTE_SLOTS then
         traffic.route(entry)
+    end
+    if entry.failed_tries or entry.has_open_answer then -- Assigning nil would add the keys to every entry.
+        entry.failed_tries, entry.has_open_answer = nil, nil
     end
     for i = 1, #entry do
         entry[i] = 0

@@ -30,7 +30,7 @@ return {
         ["plugin-denied"] = "refusal",
         ["rate-limited"] = "refusal",
         ["connection-limited"] = "refusal",
-        ["backend-busy"] = "fault",
+        ["backend-busy"] = "refusal",
         ["breaker-open"] = "fault",
         ["ntlm-handshake-failed"] = "refusal",
         ["tunnel-idle"] = "refusal",

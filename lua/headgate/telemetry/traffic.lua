@@ -17,11 +17,11 @@ local _M = {}
 _M.QUEUE_KEY = "items/2"
 
 --- The binary record of one route. In the queue to the daemon, each record is followed by the label that identifies the route, which is
--- label_bytes long. client_errors counts 4xx responses, and errors counts 5xx responses. own_redirects counts the permanent redirects
--- if the proxy has sent them all itself: its redirect to HTTPS does not show that a failing route has recovered.
+-- label_bytes long. client_errors counts 4xx responses, and errors counts 5xx responses. answers is positive if the route has been seen
+-- to work. The proxy's own redirects and refusals do not show that.
 _M.Record = ffi.typeof([[struct {
     uint32_t second, label_bytes;
-    int32_t requests, client_errors, errors, own_redirects;
+    int32_t requests, client_errors, errors, answers;
     float received, sent;
     int32_t durations[$];
 }]], BUCKETS)
@@ -29,7 +29,14 @@ local RECORD_BYTES = ffi.sizeof(_M.Record)
 -- If the queue has less free space than this, all routes are merged into one record, so that at least the totals stay complete.
 local MIN_FREE_BYTES = 4 * 1024 * 1024
 local MERGED_LABEL = "\1" -- marks that merged record for the daemon
-local PERMANENT_REDIRECTS = { [301] = true, [308] = true }
+local SWITCHING_PROTOCOLS, FIRST_REDIRECT, NOT_MODIFIED = 101, 300, 304
+
+--- Such a response may also come from the cache. OPTIONS is left out, because the proxy answers CORS preflights even for dead pods.
+local function is_success(code)
+    local status, method = math.floor(code / series_store.CODES_PER_STATUS), code % series_store.CODES_PER_STATUS
+    return (status >= SWITCHING_PROTOCOLS and status < FIRST_REDIRECT or status == NOT_MODIFIED)
+        and series_store.METHODS[method] ~= "OPTIONS"
+end
 
 local function count_proxied(entry)
     local count = 0
@@ -68,8 +75,8 @@ function _M.new(deps)
             record.errors = record.errors + n
         elseif code >= FIRST_4XX_CODE then
             record.client_errors = record.client_errors + n
-        elseif PERMANENT_REDIRECTS[math.floor(code / series_store.CODES_PER_STATUS)] then
-            record.own_redirects = record.own_redirects + n
+        elseif is_success(code) then
+            record.answers = record.answers + n
         end
     end
 
@@ -79,9 +86,8 @@ function _M.new(deps)
         for bucket = 1, BUCKETS do
             record.durations[bucket - 1] = record.durations[bucket - 1] + entry[DURATION + bucket]
         end
-        if record.own_redirects > 0 and count_proxied(entry) > record.errors then
-            record.own_redirects = 0 -- A pod may have sent one of them.
-        end
+        local answers_of_pods = count_proxied(entry) - (entry.failed_tries or 0)
+        record.answers = math.max(record.answers, answers_of_pods, entry.has_open_answer and 1 or 0)
         if per_route then
             append_record(entry.label)
         end
@@ -89,7 +95,7 @@ function _M.new(deps)
 
     function self.send()
         -- If the routes were merged, route() has appended nothing, and `record` holds their sum. Otherwise `record` is empty.
-        if record.requests > 0 then
+        if record.requests > 0 or record.answers > 0 then
             append_record(MERGED_LABEL)
         end
         if #records > 0 then

@@ -193,7 +193,10 @@ local function wait_in_queue(self, r, read_body)
             end
             waiter.deadline = deadline_of(self, r) -- The time of the upload is not spent waiting for a peer.
         end
+        -- nginx may abort the request during the wait, so the reason for that has to be in place beforehand.
+        self.runtime.registry.set_reason("client-gave-up")
         outcome = wait_for_turn(self, waiter)
+        self.runtime.registry.set_reason("")
         waiter.is_admitted = outcome == "admitted"
         leave_queue()
         -- A push may have removed the limits meanwhile, and the log phase must still release this request.
@@ -238,6 +241,8 @@ function _M:enter(r, read_body)
         return true
     elseif outcome == "gone" then
         return false, MIN_RETRY_AFTER_SECONDS, "no-endpoints"
+    elseif outcome == "client closed" then
+        return false, MIN_RETRY_AFTER_SECONDS, "client-gave-up"
     elseif outcome == "lost its place" then
         local admitted, retry_after, reason = self:enter(r)
         self.runtime:update_log_phase_needs() -- A push may have removed the limits during the upload.

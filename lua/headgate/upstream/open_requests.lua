@@ -1,7 +1,8 @@
 --- Once a second, scans the requests that this worker has in flight to peers (endpoints). The scan replaces a timer or a header
--- filter in every request, and so costs short requests nothing. It has three jobs:
+-- filter in every request, and so costs short requests nothing. It has four jobs:
 --
 -- * If a request has no response yet, report its peer to hang_detector.lua, and let stranded.lua move it off a silent node.
+-- * If a recent request has its response headers, report that its route works.
 -- * If the response of an HTTPRoute is a stream, such as server-sent events, extend its read timeout.
 -- * If the client has left and the peer has begun to respond, abort the response. nginx normally does that by itself. But for an upstream
 --   with a concurrency limit, nginx is told to ignore a client that leaves, because the peer is still busy with that request.
@@ -13,6 +14,9 @@ local timer_scan = require "headgate.upstream.timer_scan"
 local _M = {}
 
 local SUSPECT_AFTER_MS = 1000
+-- An older stream does not show that its pod still takes new requests. This leaves a pod two seconds for its headers.
+local RECENT_MS = 3000
+local FIRST_ERROR_STATUS = 400
 local MIN_RETRANSMIT_MS = 200 -- TCP_RTO_MIN; a younger request cannot be stalled
 -- While a request is stalled, these extra scans fill the second, so that it moves soon after its peer is removed.
 local EXTRA_SCANS, EXTRA_SCAN_PAUSE_SECONDS = 2, 0.33
@@ -42,7 +46,16 @@ function _M.new(deps)
     -- Any request gets the entry ABANDONED when its response is aborted here. To the log phase, that reset looks like a crash of the peer.
     local streams = deps.handover.long_streams
     local any_stalled = false -- in the latest scan
-    local self = {}
+    local self = {
+        on_answer = nil, -- function(label); set by the telemetry, which is built later
+    }
+
+    local function report_answer(request, request_key)
+        local label = deps.handover.labels[request_key]
+        if label and (tonumber(proxied.variable(request, "status")) or FIRST_ERROR_STATUS) < FIRST_ERROR_STATUS then
+            self.on_answer(label)
+        end
+    end
 
     local function report_suspect(request, upstream_id)
         local runtime = deps.peers.runtimes[upstream_id]
@@ -75,6 +88,9 @@ function _M.new(deps)
         for _, request_key in ipairs(request_keys) do
             local request = proxied.request_at(request_key)
             if proxied.has_response(request) then
+                if self.on_answer and proxied.age_ms(request) < RECENT_MS then
+                    report_answer(request, request_key)
+                end
                 if deps.limited and proxied.is_abandoned(request) then
                     download.of(request):abort()
                     streams[request_key] = deps.handover.ABANDONED

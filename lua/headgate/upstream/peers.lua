@@ -61,6 +61,7 @@ local function run_only_when_called(cleanup) return cleanup end
 --   workers        ngx.worker.count
 --   get            reads an nginx variable
 --   client_closed  function() reports whether the current client has disconnected
+--   set_reason     function(reason) sets the failure reason of the current request, or clears it with ""
 --   lacks_ports    detects that the source ports are exhausted; see source_ports.lua
 --   on_abandoned   function(runtime, peer, get), called when a client has left before the peer's response
 --   is_body_unsent function(bytes_sent) reports whether a try has left a part of the request's body unsent; see cut_uploads.lua
@@ -86,6 +87,7 @@ function _M.new(deps)
         client_closed = deps.client_closed or noop,
         defer = deps.defer or run_only_when_called,
         refresh = deps.refresh or noop,
+        set_reason = deps.set_reason or noop,
         lacks_ports = deps.lacks_ports or noop,
         on_abandoned = deps.on_abandoned or noop,
         ejections = ejections.new({

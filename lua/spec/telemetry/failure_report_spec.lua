@@ -36,16 +36,6 @@ describe("the report of failures", function()
         assert.is_nil(group.samples)
     end)
 
-    it("counts the faults of WebSockets and event streams", function()
-        local function streams(variables)
-            return reported_groups(variables, function(add) add(502, "connection-refused") end)[1].streams
-        end
-        assert.equal(1, streams({ headgate_upgrade = "websocket" }))
-        assert.equal(1, streams({ http_accept = "text/event-stream" }))
-        assert.equal(1, streams({ http_accept = "application/json, Text/Event-Stream;q=0.9" }))
-        assert.is_nil(streams({ http_accept = "text/html" }))
-    end)
-
     it("limits the groups during a flood of 404s, and still has a sample of a 503", function()
         local variables = {}
         local groups = reported_groups(variables, function(add)

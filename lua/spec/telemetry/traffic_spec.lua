@@ -10,6 +10,10 @@ local traffic = require "headgate.telemetry.traffic"
 describe("traffic", function()
     -- Each request sends 100 bytes and takes 20 ms. The request with status 101 is a tunnel, such as a WebSocket, and is in no duration
     -- bucket. A response comes from a pod, unless its status is a key of own_statuses.
+    local REASONS = { [403] = "ip-denied", [404] = "application-4xx", [499] = "client-gave-up", [502] = "connection-refused" }
+    local method, open_route
+    before_each(function() method, open_route = "GET", nil end)
+
     local function queued_statistics(free_queue_bytes, statuses_of_a, own_statuses)
         local is_from_pod
         local function upstream_time() return is_from_pod and 0 or nil end
@@ -19,7 +23,7 @@ describe("traffic", function()
         queue.free_space = always(free_queue_bytes)
         metrics.prepare(dict)
         local collector = metrics.new({
-            dict = dict, get = always("GET"), handover = handover, age = always(0.02),
+            dict = dict, get = always(method), handover = handover, age = always(0.02),
             fields = { bytes_sent = always(100), response_time = upstream_time },
             numbers = { get_integer = always(100), get_seconds = upstream_time },
             traffic = traffic.new({ dict = queue, now = always(1000.5) }),
@@ -28,11 +32,14 @@ describe("traffic", function()
             for _, status in ipairs(statuses) do
                 handover.set_label(route)
                 is_from_pod = not (own_statuses or {})[status]
-                collector:count(status)
+                collector:count(status, REASONS[status])
             end
         end
         count_requests("a", statuses_of_a or { 399, 400, 499 })
         count_requests("b", { 500, 101 })
+        if open_route then
+            collector:note_open_answer(open_route)
+        end
         collector:flush()
         collector:flush() -- a second flush has nothing to report, so it must not queue another item
         -- The queued item is a sequence of C structs, each followed by its route's label.
@@ -46,7 +53,7 @@ describe("traffic", function()
             by_route[label] = {
                 second = record.second, requests = record.requests, status_4xx = record.client_errors, status_5xx = record.errors,
                 sent = record.sent, timed = record.durations[2],
-                own_redirects = record.own_redirects > 0 and record.own_redirects or nil,
+                answers = (statuses_of_a or open_route) and record.answers,
             }
             item = item:sub(record.label_bytes + 1)
         end
@@ -60,10 +67,22 @@ describe("traffic", function()
         }, queued_statistics(1e7))
     end)
 
-    it("counts permanent redirects as the proxy's own, unless a pod may have sent one", function()
-        assert.equal(2, queued_statistics(1e7, { 308, 301, 502 }, { [301] = true, [308] = true }).a.own_redirects)
-        assert.is_nil(queued_statistics(1e7, { 308, 200, 502 }, { [308] = true }).a.own_redirects)
-        assert.is_nil(queued_statistics(1e7, { 308, 301, 502 }, { [308] = true }).a.own_redirects)
+    it("counts the answers of pods and of the cache, but not the proxy's own redirects and refusals", function()
+        local function answers(statuses, own_statuses) return queued_statistics(1e7, statuses, own_statuses).a.answers end
+        assert.equal(0, answers({ 308, 302, 403, 499, 502 }, { [308] = true, [302] = true, [403] = true }))
+        assert.equal(1, answers({ 308, 301, 502 }, { [308] = true }))
+        assert.equal(1, answers({ 404, 502 }))
+        assert.equal(1, answers({ 101, 502 }))
+        assert.equal(1, answers({ 200, 502 }, { [200] = true }))
+        method = "OPTIONS"
+        assert.equal(0, answers({ 204, 502 }, { [204] = true }))
+        assert.equal(1, answers({ 204, 502 }))
+    end)
+
+    it("reports the answer of a stream that is still open", function()
+        open_route = "c"
+        local c = queued_statistics(1e7).c
+        assert.same({ 0, 1 }, { c.requests, c.answers })
     end)
 
     it("discards the records of the previous format, instead of passing them to the daemon", function()

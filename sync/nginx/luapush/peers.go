@@ -47,8 +47,22 @@ type PeerView struct {
 	LastError *failure.EndpointError `json:"lastError,omitempty"`
 	// LatencyMs is the mean time until the response headers, in a sample of the last one to two minutes. The daemon fills it in.
 	LatencyMs *float64 `json:"latencyMs,omitempty"`
+	// Recent is omitted if the endpoint has no request in that sample. The daemon fills it in.
+	Recent *PeerTraffic `json:"recent,omitempty"`
 	// Pod is the name of the pod that has the address, if there is one. The daemon fills it in.
 	Pod string `json:"pod,omitempty"`
+}
+
+// PeerTraffic describes the requests of an endpoint in the last one to two minutes. It is exact up to 50 requests a second for each worker,
+// and comes from a sample above that. An error is a status of 500 or above, a try without a response, or a client that gave up.
+type PeerTraffic struct {
+	// ShareOfRequests and ShareOfErrors are the endpoint's fractions, from 0 to 1, of those of all endpoints of the upstream.
+	ShareOfRequests float64 `json:"shareOfRequests"`
+	ShareOfErrors   float64 `json:"shareOfErrors"`
+	// ErrorRate is the fraction of its own requests that were errors.
+	ErrorRate float64 `json:"errorRate"`
+	// IsAnswering is set if it has had an answer, and no later error.
+	IsAnswering bool `json:"isAnswering"`
 }
 
 // UnmarshalJSON accepts {} for the list of peers, because Lua's JSON encoder writes an empty list that way.
@@ -98,6 +112,8 @@ type UpstreamSummary struct {
 	// FailureReason is the most frequent reason why requests to the upstream have failed in the last 30 seconds. The proxy does not report it;
 	// the daemon fills it in afterwards.
 	FailureReason failure.Reason `json:"failureReason,omitempty"`
+	// IsAnswering is set if an endpoint has answered recently, and none has failed since. The daemon fills it in.
+	IsAnswering bool `json:"-"`
 	// InFlightUnknown is true if the proxy does not count the requests in flight. InFlight is then 0.
 	InFlightUnknown bool `json:"inFlightUnknown,omitempty"`
 }

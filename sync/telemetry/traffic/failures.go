@@ -30,8 +30,6 @@ type failureGroup struct {
 	Route  string         `json:"route"`
 	Reason failure.Reason `json:"reason"`
 	Count  uint32         `json:"count"`
-	// Streams is the part of Count that has asked for a WebSocket or an event stream. It is set only for faults.
-	Streams uint32 `json:"streams"`
 	// Endpoints is the set of backend addresses at which the requests failed. It is set only for faults.
 	Endpoints map[string]bool `json:"endpoints"`
 	// Overflow marks a group that sums up the failures that did not fit into the worker's table. Their routes are unknown.
@@ -177,6 +175,9 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 			totalsInWindow := ring(routeSteps[:]).sumWindow(currentStep)
 			s.Requests = uint64(totalsInWindow.Requests)
 		}
+		if streak := m.streaks[key.route]; streak != nil {
+			s.Ended = streak.IsOver
+		}
 		s.Requests = max(s.Requests, s.Failed) // The two counts arrive in separate reports, so Failed can be ahead.
 		if s.Recent > 0 {
 			list = append(list, s)
@@ -241,6 +242,7 @@ func mergeFailures(hosts []*hostStats, routes map[string]*total) (list []failure
 		for _, s := range host.Failures {
 			k := key{RouteOf(s), s.Reason}
 			earlierHosts := sums[k]
+			s.Ended = (s.Ended || s.Failed == 0) && (earlierHosts.Ended || earlierHosts.Failed == 0) && (s.Ended || earlierHosts.Ended)
 			s.Recent += earlierHosts.Recent
 			s.Failed += earlierHosts.Failed
 			s.Requests += earlierHosts.Requests

@@ -107,9 +107,11 @@ type statsHeader struct {
 	Window      counts  `json:"window"`  // the host's counts in the newest windowSteps steps
 	StepCount   int     `json:"steps"`
 	// Labels identifies the busiest routes and the routes with the most errors.
-	Labels   []string          `json:"labels"`
-	Failures []failure.Summary `json:"failures,omitempty"`
-	Streaks  []failure.Summary `json:"streaks,omitempty"`
+	Labels     []string          `json:"labels"`
+	Failures   []failure.Summary `json:"failures,omitempty"`
+	Streaks    []failure.Summary `json:"streaks,omitempty"`
+	Unanswered []failure.Summary `json:"unanswered,omitempty"`
+	HasAnswers bool              `json:"hasAnswers,omitempty"`
 }
 
 func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
@@ -136,8 +138,10 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	}
 	failures, failureBytes := fitIntoMessage(m.summarizeFailures(listedFailures), 8<<10)
 	streaks, streakBytes := fitIntoMessage(m.summarizeStreaks(), 2<<10)
-	response.Head.Failures, response.Head.Streaks = failures, streaks
-	m.appendTopRoutes(&response, request.RouteLimit, currentStep, failureBytes+streakBytes)
+	unanswered, unansweredBytes := fitIntoMessage(m.summarizeUnanswered(), 4<<10)
+	response.Head.Failures, response.Head.Streaks, response.Head.Unanswered = failures, streaks, unanswered
+	response.Head.HasAnswers = len(m.answeredAt) > 0
+	m.appendTopRoutes(&response, request.RouteLimit, currentStep, failureBytes+streakBytes+unansweredBytes)
 	return response
 }
 
@@ -342,6 +346,8 @@ func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
 			routes[label].add(c, s.Seconds)
 		}
 		t.Streaks = append(t.Streaks, s.Streaks...)
+		t.Unanswered = append(t.Unanswered, s.Unanswered...)
+		t.HasAnswers = t.HasAnswers || s.HasAnswers
 		t.WindowSeconds = max(t.WindowSeconds, round(s.Seconds, 10))
 	}
 	anyHostAvailable := slices.ContainsFunc(hosts, func(s *hostStats) bool { return s.Unavailable == "" })
@@ -360,5 +366,6 @@ func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
 	t.Failing = failing.list(figures)
 	t.Failures = mergeFailures(hosts, routes)
 	failure.Rank(t.Streaks)
+	failure.Rank(t.Unanswered)
 	return t
 }

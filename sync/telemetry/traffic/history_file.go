@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"time"
 
 	"headgate/internal/statefile"
@@ -12,11 +13,13 @@ import (
 type historyFile struct {
 	Format int    `json:"format"`
 	Steps  []step `json:"steps"`
+	// Streaks are stored by label, so that a restart hides no outage of a quiet route.
+	Streaks map[string]*streak `json:"streaks,omitempty"`
 }
 
 func (m *Meter) save(file string) error {
 	m.mu.RLock()
-	text, err := json.Marshal(historyFile{Format: countsFormat, Steps: m.hour[:]})
+	text, err := json.Marshal(historyFile{Format: countsFormat, Steps: m.hour[:], Streaks: m.streaks})
 	m.mu.RUnlock()
 	if err != nil {
 		return err
@@ -25,14 +28,16 @@ func (m *Meter) save(file string) error {
 }
 
 func (m *Meter) load(file string, now time.Time) {
-	steps, _ := statefile.Load(file, parseHistory) // lost statistics are not worth a warning
-	if steps == nil {
+	stored, _ := statefile.Load(file, parseHistory) // lost statistics are not worth a warning
+	if stored.Steps == nil {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advanceWindow(now)
-	for _, s := range steps {
+	m.streaks = stored.Streaks
+	maps.DeleteFunc(m.streaks, func(_ string, s *streak) bool { return s == nil })
+	for _, s := range stored.Steps {
 		if stepOf(now)-s.Number <= hourSteps {
 			slot := ring(m.hour[:]).getOrReset(s.Number)
 			*slot = s.Counts
@@ -43,15 +48,16 @@ func (m *Meter) load(file string, now time.Time) {
 	m.measuringSince = m.polledAt.Add(-windowSteps * stepSeconds * time.Second)
 }
 
-func parseHistory(text []byte) ([]step, error) {
+func parseHistory(text []byte) (historyFile, error) {
 	if bytes.HasPrefix(text, []byte("[")) {
-		return parseFirstFormat(text)
+		steps, err := parseFirstFormat(text)
+		return historyFile{Steps: steps}, err
 	}
 	stored, err := statefile.JSON[historyFile](text)
 	if err == nil && stored.Format != countsFormat {
-		return nil, fmt.Errorf("the format %d is not known", stored.Format)
+		return historyFile{}, fmt.Errorf("the format %d is not known", stored.Format)
 	}
-	return stored.Steps, err
+	return stored, err
 }
 
 // firstFormatStep is an element of the list that releases up to 1.2 have stored. Its histogram ends with one bucket for all requests

@@ -71,10 +71,12 @@ type Meter struct {
 	measuringSince  time.Time
 	pollErr         error
 
-	failures  failureHistory
-	streaks   map[string]streak // by label
-	upstreams upstreamHistory
-	// servedVIPs is 0 without streaks, so that a VIP that has left earlier does not end a later one.
+	failures failureHistory
+	streaks  map[string]*streak // by label
+	// answeredAt has the Unix time of each route whose latest outcome is an answer, by label.
+	answeredAt map[string]uint32
+	upstreams  upstreamHistory
+	// servedVIPs is 0 without outcomes, so that a VIP that has left earlier does not erase later ones.
 	servedVIPs int
 }
 
@@ -82,6 +84,7 @@ func (m *Meter) advanceWindow(now time.Time) {
 	now = now.Round(0) // strips the monotonic reading, because nginx's timestamps use the wall clock
 	currentStep := stepOf(now)
 	if currentStep != stepOf(m.polledAt) {
+		m.expireAnswers(now)
 		maps.DeleteFunc(m.routes, func(_ string, steps *[windowSteps]step) bool {
 			isInWindow := func(s step) bool { return currentStep-s.Number < windowSteps }
 			return !slices.ContainsFunc(steps[:], isInWindow)
@@ -102,10 +105,10 @@ func (m *Meter) Add(now time.Time, report []byte) {
 	m.advanceWindow(now)
 	currentStep := stepOf(now)
 	ring(m.hour[:]).getOrReset(currentStep) // creates the step, so that it shows as zero and not as unmeasured
-	m.pollErr = decodeReport(report, func(second uint32, label []byte, c *counts, hasSuccess bool) {
+	m.pollErr = decodeReport(report, func(second uint32, label []byte, c *counts, hasAnswer bool) {
 		m.addRecord(currentStep, second, label, c)
-		if hasSuccess && len(m.streaks) > 0 {
-			delete(m.streaks, string(label))
+		if hasAnswer {
+			m.addAnswer(min(second, uint32(now.Unix())), label)
 		}
 	})
 	firstStepOfWindow := int64(currentStep) - windowSteps + 1
@@ -187,6 +190,10 @@ type Traffic struct {
 	Failures []failure.Summary `json:"failures,omitempty"`
 	// Streaks lists the routes whose last five or more requests on one host have all failed, however few requests they get.
 	Streaks []failure.Summary `json:"streaks,omitempty"`
+	// Unanswered lists the routes whose last three or more requests on one host have gone without an answer, whatever the reason.
+	Unanswered []failure.Summary `json:"unanswered,omitempty"`
+	// HasAnswers is set if the latest request of some route has succeeded, within the last two minutes.
+	HasAnswers bool `json:"hasAnswers,omitempty"`
 }
 
 // Series has one value for each step, the oldest first. A value is null if it was not measured.
@@ -209,7 +216,7 @@ func (m *Meter) Traffic(top int) Traffic {
 	t := Traffic{
 		WindowSeconds: windowSeconds, Now: sum.figures(m.measuredSeconds), Hour: m.series(),
 		Busiest: busiest.list(m.figuresOf), Failing: failing.list(m.figuresOf), Failures: m.summarizeFailures(listedFailures),
-		Streaks: m.summarizeStreaks(),
+		Streaks: m.summarizeStreaks(), Unanswered: m.summarizeUnanswered(), HasAnswers: len(m.answeredAt) > 0,
 	}
 	if m.pollErr != nil {
 		t.Unavailable = m.pollErr.Error()

@@ -34,7 +34,7 @@ const bucket10To25Ms, bucket10To30s = 2, 11
 // encodeRecord encodes a record with 1000 bytes sent. The successful requests took 10 to 25 ms, and the errors took 10 to 30 s.
 func encodeRecord(second int, host model.HostName, requests, serverErrors uint32) []byte {
 	return recordWords{
-		wordRequests: requests, wordServerErrors: serverErrors, wordBytesSent: math.Float32bits(1000),
+		wordRequests: requests, wordServerErrors: serverErrors, wordAnswers: requests - serverErrors, wordBytesSent: math.Float32bits(1000),
 		wordFirstBucket + bucket10To25Ms: requests - serverErrors, wordFirstBucket + bucket10To30s: serverErrors,
 	}.encode(second, host)
 }

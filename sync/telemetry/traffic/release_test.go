@@ -42,7 +42,8 @@ func (h recordedHost) Call(context.Context, string, []byte) ([]byte, error) { re
 func TestFileOfReleases(t *testing.T) {
 	samples.ForEachRelease(t, func(t *testing.T, release samples.Release) {
 		text := release.HostFile(t, "run/admin/traffic.json")
-		steps, err := parseHistory(text)
+		stored, err := parseHistory(text)
+		steps := stored.Steps
 		var requests, timed uint32
 		for _, s := range steps {
 			requests += s.Counts.Requests
@@ -57,10 +58,10 @@ func TestFileOfReleases(t *testing.T) {
 }
 
 func TestLongRequestsInAFileOfTheFirstFormat(t *testing.T) {
-	steps, err := parseHistory([]byte(`[{"Number":7,"Counts":{"Requests":10,"Durations":[1,0,0,0,0,0,0,0,0,0,0,9],"LongDurations":[4,2,1]}}]`))
+	stored, err := parseHistory([]byte(`[{"Number":7,"Counts":{"Requests":10,"Durations":[1,0,0,0,0,0,0,0,0,0,0,9],"LongDurations":[4,2,1]}}]`))
 	want := step{Number: 7, Counts: counts{Requests: 10, Durations: [buckets]uint32{0: 1, bucket10To30s: 2, 4, 2, 1}}}
-	if err != nil || !slices.Equal(steps, []step{want}) {
-		t.Errorf("got %+v, %v", steps, err)
+	if err != nil || !slices.Equal(stored.Steps, []step{want}) {
+		t.Errorf("got %+v, %v", stored, err)
 	}
 	if steps, err := parseHistory([]byte(`{"format":3,"steps":[{"Number":7}]}`)); err == nil {
 		t.Errorf("a later format was read as %+v", steps)

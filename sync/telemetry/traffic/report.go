@@ -18,7 +18,7 @@ const (
 	wordRequests
 	wordClientErrors
 	wordServerErrors
-	wordOwnRedirects  // permanent redirects that no pod has sent
+	wordAnswers       // positive if the route has been seen to work
 	wordBytesReceived // a float32
 	wordBytesSent     // a float32
 	wordFirstBucket   // the start of the histogram of request durations, which has a word for each bucket
@@ -31,9 +31,8 @@ const recordBytes = bytesPerWord * (wordFirstBucket + buckets)
 
 var errTruncatedReport = errors.New("the proxy's traffic report is truncated")
 
-// The arguments of visit are valid only during that call. hasSuccess is set if a response was neither a 5xx nor one of the proxy's own
-// redirects.
-func decodeReport(report []byte, visit func(second uint32, label []byte, c *counts, hasSuccess bool)) error {
+// The arguments of visit are valid only during that call.
+func decodeReport(report []byte, visit func(second uint32, label []byte, c *counts, hasAnswer bool)) error {
 	var c counts
 	word := func(i int) uint32 { return binary.NativeEndian.Uint32(report[bytesPerWord*i:]) }
 	for len(report) > 0 {
@@ -49,7 +48,7 @@ func decodeReport(report []byte, visit func(second uint32, label []byte, c *coun
 			c.Durations[i] = word(wordFirstBucket + i)
 		}
 		end := recordBytes + int(word(wordLabelLength))
-		visit(word(wordUnixTime), report[recordBytes:end], &c, c.Requests > c.Errors+word(wordOwnRedirects))
+		visit(word(wordUnixTime), report[recordBytes:end], &c, word(wordAnswers) > 0)
 		report = report[end:]
 	}
 	return nil

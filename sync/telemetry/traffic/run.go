@@ -52,7 +52,7 @@ func (m *Meter) Run(ctx context.Context, c Config) error {
 		}
 		log.write(now, failures)
 		if c.CountVIPs != nil {
-			m.endStreaksIfVIPsLeft(func() (int, int) { return c.CountVIPs(ctx) })
+			m.forgetOutcomesIfVIPsLeft(func() (int, int) { return c.CountVIPs(ctx) })
 		}
 	}
 }

@@ -1,7 +1,7 @@
 package traffic
 
 import (
-	"fmt"
+	"path/filepath"
 	"slices"
 	"testing"
 )
@@ -10,7 +10,7 @@ import (
 func servesOfTwoVIPs(counts ...int) func(*Meter, int) {
 	return func(m *Meter, _ int) {
 		for _, served := range counts {
-			m.endStreaksIfVIPsLeft(func() (int, int) { return served, 2 })
+			m.forgetOutcomesIfVIPsLeft(func() (int, int) { return served, 2 })
 		}
 	}
 }
@@ -18,7 +18,7 @@ func servesOfTwoVIPs(counts ...int) func(*Meter, int) {
 func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 	const pause = 120 // seconds between two requests
 	label := string(AppendLabel(nil, "a.test", shop))
-	redirect := recordWords{wordRequests: 1, wordOwnRedirects: 1}
+	redirect := recordWords{wordRequests: 1}
 	for name, c := range map[string]struct {
 		reason   string
 		requests int
@@ -29,10 +29,10 @@ func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 		"four faults":    {reason: "connection-refused", requests: 4},
 		"refusals":       {reason: "maintenance", requests: 9},
 		"scaled to zero": {reason: "no-endpoints", requests: 9},
-		"four faults, and streams": {reason: "connection-refused", requests: 4, then: func(m *Meter, second int) {
-			const line = `{"second":%d,"route":%q,"reason":"connection-refused","count":6,"streams":6}`
-			m.addFailures(atSecond(second+2), decodeFailures(fmt.Appendf(nil, line, atSecond(second+2).Unix(), label)))
+		"a stream that stays open": {reason: "connection-refused", requests: 6, then: func(m *Meter, second int) {
+			m.Add(atSecond(second+2), recordWords{wordAnswers: 1}.encode(second+2, "a.test"))
 		}},
+		"clients that gave up": {reason: "client-gave-up", requests: 9},
 		"one success": {reason: "connection-refused", requests: 5, then: func(m *Meter, second int) {
 			m.Add(atSecond(second+2), encodeRecord(second+2, "a.test", 1, 0))
 		}},
@@ -83,6 +83,74 @@ func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 		}
 		if got := mergeHostStats([]*hostStats{{}, &other}, 10).Streaks; (len(got) == 1 && got[0].Advice != "") != c.want {
 			t.Errorf("%s: the group has the streaks %+v", name, got)
+		}
+	}
+}
+
+// poll reports the requests of one second for a.test: failures with a reason, and answers.
+func poll(m *Meter, second int, reason string, failures, answers int) {
+	var groups []failureGroup
+	if failures > 0 {
+		groups = reportedFailures(atSecond(second), string(AppendLabel(nil, "a.test", shop)), reason, failures)
+	}
+	m.addFailures(atSecond(second), groups)
+	m.Add(atSecond(second), encodeRecord(second, "a.test", uint32(failures+answers), uint32(failures)))
+}
+
+func TestTheLatestOutcomeDecides(t *testing.T) {
+	for reason, isEvidence := range map[string]bool{
+		"connection-refused": true, "no-endpoints": true, "client-gave-up": true, "application-5xx": true,
+		"backend-busy": false, "rate-limited": false, "client-closed": false,
+	} {
+		var m Meter
+		poll(&m, 0, "", 0, 1)
+		for i := 1; i <= minUnanswered; i++ {
+			poll(&m, 9*i, reason, 1, 0)
+			got := m.Traffic(1)
+			if got.HasAnswers == isEvidence || (len(got.Unanswered) == 1) != (isEvidence && i == minUnanswered) {
+				t.Errorf("after %d times %s, HasAnswers is %v, and Unanswered %+v", i, reason, got.HasAnswers, got.Unanswered)
+			}
+		}
+		file := filepath.Join(t.TempDir(), "traffic.json")
+		if err := m.save(file); err != nil {
+			t.Fatal(err)
+		}
+		var restarted Meter
+		restarted.load(file, atSecond(30))
+		if got := restarted.Traffic(1); got.HasAnswers || (len(got.Unanswered) == 1) != isEvidence {
+			t.Errorf("%s: after a restart, HasAnswers is %v, and Unanswered %+v", reason, got.HasAnswers, got.Unanswered)
+		}
+		poll(&restarted, 32, "", 0, 1)
+		if !restarted.IsAnswering("a.test", shop) || len(restarted.Unanswered()) > 0 {
+			t.Errorf("%s: an answer has not ended the streak", reason)
+		}
+		poll(&restarted, 32+answerSeconds+stepSeconds, "", 0, 0)
+		if restarted.IsAnswering("a.test", shop) {
+			t.Errorf("%s: the answer has not expired", reason)
+		}
+	}
+}
+
+func TestOnlyAnOutageEndsWithItsFirstAnswer(t *testing.T) {
+	type requests struct{ failures, answers int }
+	outage := slices.Repeat([]requests{{1, 0}}, minStreak)
+	for name, c := range map[string]struct {
+		polls []requests
+		want  bool
+	}{
+		"a repair":                     {slices.Concat(outage, []requests{{0, 1}}), true},
+		"a repair within a poll":       {slices.Concat(outage, []requests{{9, 9}, {0, 9}}), true},
+		"a partial repair":             {slices.Concat(outage, []requests{{9, 9}, {9, 9}}), false},
+		"a relapse":                    {slices.Concat(outage, []requests{{0, 1}, {1, 0}, {0, 1}}), false},
+		"every second request fails":   {slices.Repeat([]requests{{1, 0}, {0, 1}}, 9), false},
+		"a busy route fails in bursts": {slices.Repeat([]requests{{50, 50}, {0, 100}}, 3), false},
+	} {
+		var m Meter
+		for i, r := range c.polls {
+			poll(&m, 2*i, "connection-refused", r.failures, r.answers)
+		}
+		if got := m.Failures()[0].Ended; got != c.want {
+			t.Errorf("%s: Ended is %v", name, got)
 		}
 	}
 }

@@ -10,28 +10,49 @@ import (
 	"headgate/gateway/model"
 )
 
-// latencyStepsPerPeriod divides time into minutes. An endpoint's latency covers the current minute and the one before it.
-const latencyStepsPerPeriod = 6
+// stepsPerPeriod divides time into minutes. An endpoint's samples cover the current minute and the one before it.
+const stepsPerPeriod = 6
 
 // upstreamReport is what one nginx worker has seen in one second; see lua/headgate/telemetry/upstream_report.lua.
 type upstreamReport struct {
 	Second   int64                                      `json:"second"` // Unix time
 	Retries  map[model.UpstreamID]uint64                `json:"retries"`
 	Timeouts map[model.UpstreamID]uint64                `json:"timeouts"`
-	Samples  map[model.UpstreamID]map[string]latencySum `json:"samples"` // by upstream and address
+	Samples  map[model.UpstreamID]map[string][5]float64 `json:"samples"` // by upstream and address
 }
 
-// latencySum holds the sum of the seconds, and the number of samples.
-type latencySum [2]float64
+// Samples sums up the sampled requests of an endpoint. A request that is retried counts for each endpoint that it has tried.
+type Samples struct {
+	// Tries also counts the requests whose clients left at once, which are neither answers nor errors.
+	Tries, Answers, Errors float64
+	// LastAnswer and LastError are Unix times, or 0.
+	LastAnswer, LastError int64
 
-type endpointKey struct {
-	upstream model.UpstreamID
-	address  string
+	seconds, timed float64 // the total time until the headers, and the number of responses in that total
 }
+
+func (s Samples) plus(other Samples) Samples {
+	return Samples{
+		Tries: s.Tries + other.Tries, Answers: s.Answers + other.Answers, Errors: s.Errors + other.Errors,
+		LastAnswer: max(s.LastAnswer, other.LastAnswer), LastError: max(s.LastError, other.LastError),
+		seconds: s.seconds + other.seconds, timed: s.timed + other.timed,
+	}
+}
+
+// LatencyMs returns the mean time until the response headers, or nil without a response.
+func (s Samples) LatencyMs() *float64 {
+	if s.timed == 0 {
+		return nil
+	}
+	return new(round(1000*s.seconds/s.timed, 10))
+}
+
+// samplesByUpstream holds the samples of each upstream's endpoints, by address.
+type samplesByUpstream map[model.UpstreamID]map[string]Samples
 
 type upstreamHistory struct {
-	retries   map[uint32]map[string]ServiceRetries  // by step and Service
-	latencies map[uint32]map[endpointKey]latencySum // by period
+	retries map[uint32]map[string]ServiceRetries // by step and Service
+	samples map[uint32]samplesByUpstream         // by period
 }
 
 // addUpstreamReports skips all lines of other kinds.
@@ -47,7 +68,7 @@ func (m *Meter) addUpstreamReports(now time.Time, lines []byte) {
 	defer m.mu.Unlock()
 	h := &m.upstreams
 	if h.retries == nil {
-		*h = upstreamHistory{retries: map[uint32]map[string]ServiceRetries{}, latencies: map[uint32]map[endpointKey]latencySum{}}
+		*h = upstreamHistory{retries: map[uint32]map[string]ServiceRetries{}, samples: map[uint32]samplesByUpstream{}}
 	}
 	for _, report := range reports {
 		h.add(stepOf(time.Unix(min(report.Second, now.Unix()), 0)), report)
@@ -55,8 +76,8 @@ func (m *Meter) addUpstreamReports(now time.Time, lines []byte) {
 	// The differences are unsigned, so entries from the future also expire, after the clock was set back.
 	currentStep := stepOf(now)
 	maps.DeleteFunc(h.retries, func(step uint32, _ map[string]ServiceRetries) bool { return currentStep-step >= windowSteps })
-	maps.DeleteFunc(h.latencies, func(period uint32, _ map[endpointKey]latencySum) bool {
-		return currentStep/latencyStepsPerPeriod-period > 1
+	maps.DeleteFunc(h.samples, func(period uint32, _ samplesByUpstream) bool {
+		return currentStep/stepsPerPeriod-period > 1
 	})
 }
 
@@ -68,34 +89,60 @@ func (h *upstreamHistory) add(step uint32, report upstreamReport) {
 		service := upstream.Service()
 		h.retries[step][service] = h.retries[step][service].plus(ServiceRetries{Retries: count, ConnectTimeouts: report.Timeouts[upstream]})
 	}
-	period := step / latencyStepsPerPeriod
-	if h.latencies[period] == nil {
-		h.latencies[period] = map[endpointKey]latencySum{}
+	period := step / stepsPerPeriod
+	if h.samples[period] == nil {
+		h.samples[period] = samplesByUpstream{}
 	}
 	for upstream, byAddress := range report.Samples {
-		for address, added := range byAddress {
-			key := endpointKey{upstream, address}
-			sum := h.latencies[period][key]
-			h.latencies[period][key] = latencySum{sum[0] + added[0], sum[1] + added[1]}
+		if h.samples[period][upstream] == nil {
+			h.samples[period][upstream] = map[string]Samples{}
+		}
+		sums := h.samples[period][upstream]
+		for address, fields := range byAddress {
+			added := Samples{seconds: fields[0], timed: fields[1], Tries: fields[2], Answers: fields[3], Errors: fields[4]}
+			if added.Answers > 0 {
+				added.LastAnswer = report.Second
+			}
+			if added.Errors > 0 {
+				added.LastError = report.Second
+			}
+			sums[address] = sums[address].plus(added)
 		}
 	}
 }
 
-// LatencyMs returns the mean time until an endpoint's response headers, in the samples of the last one to two minutes. It is nil without
-// a sample.
-func (m *Meter) LatencyMs(upstream model.UpstreamID, address string) *float64 {
+// Samples returns the samples of an upstream from the last one to two minutes, by address.
+func (m *Meter) Samples(upstream model.UpstreamID) map[string]Samples {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	var seconds, samples float64
-	for _, sums := range m.upstreams.latencies {
-		sum := sums[endpointKey{upstream, address}]
-		seconds += sum[0]
-		samples += sum[1]
+	sums := map[string]Samples{}
+	for _, period := range m.upstreams.samples {
+		for address, samples := range period[upstream] {
+			sums[address] = sums[address].plus(samples)
+		}
 	}
-	if samples == 0 {
-		return nil
+	return sums
+}
+
+// AnsweringUpstreams returns the upstreams that have an answer in their samples, and no later error.
+func (m *Meter) AnsweringUpstreams() map[model.UpstreamID]bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	totals := map[model.UpstreamID]Samples{}
+	for _, period := range m.upstreams.samples {
+		for upstream, byAddress := range period {
+			for _, samples := range byAddress {
+				totals[upstream] = totals[upstream].plus(samples)
+			}
+		}
 	}
-	return new(round(1000*seconds/samples, 10))
+	answering := map[model.UpstreamID]bool{}
+	for upstream, total := range totals {
+		if total.Answers > 0 && total.LastAnswer >= total.LastError {
+			answering[upstream] = true
+		}
+	}
+	return answering
 }
 
 // ServiceRetries counts the requests and retries of one Service in the current window.

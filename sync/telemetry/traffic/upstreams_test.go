@@ -11,7 +11,7 @@ func TestUpstreamReportsAreSummedAndExpire(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	line := func(at time.Time, seconds float64) string {
 		return fmt.Sprintf(`upstreams {"second":%d,"retries":{"shop/web/80#a":2},"timeouts":{"shop/web/80#a":1},`+
-			`"samples":{"shop/web/80":{"a:1":[%v,2]}}}`+"\n", at.Unix(), seconds)
+			`"samples":{"shop/web/80":{"a:1":[%v,2,3,2,1]}}}`+"\n", at.Unix(), seconds)
 	}
 	// The last report has waited in the proxy's queue while the daemon was down.
 	lines := []byte(line(now, 1) + line(now, 3) + line(now.Add(-time.Hour), 100))
@@ -24,15 +24,16 @@ func TestUpstreamReportsAreSummedAndExpire(t *testing.T) {
 		m.addRecord(stepOf(now), uint32(now.Unix()), []byte(label), &counts{Requests: 10})
 	}
 	m.addUpstreamReports(now, lines)
-	if got := m.LatencyMs("shop/web/80", "a:1"); got == nil || *got != 1000 || m.LatencyMs("shop/web/80", "b:1") != nil {
-		t.Errorf("got the latency %v, want 1000 ms for one endpoint only", got)
+	samples := m.Samples("shop/web/80")
+	if got := samples["a:1"]; len(samples) != 1 || got.Tries != 6 || got.Answers != 4 || got.Errors != 2 || *got.LatencyMs() != 1000 {
+		t.Errorf("got %+v, want 6 tries with 4 answers, 2 errors and 1000 ms, for one endpoint only", samples)
 	}
 	want := map[string]ServiceRetries{"shop/web": {Requests: 20, Retries: 4, ConnectTimeouts: 2}}
 	if got := m.Retries(1); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	m.addUpstreamReports(now.Add(2*time.Minute), nil)
-	if m.LatencyMs("shop/web/80", "a:1") != nil || m.Retries(1) != nil {
+	if len(m.Samples("shop/web/80")) > 0 || m.Retries(1) != nil {
 		t.Error("the figures have not expired after two minutes")
 	}
 }

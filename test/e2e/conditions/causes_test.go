@@ -11,6 +11,7 @@ import (
 	"headgate/component/servedstate"
 	"headgate/config"
 	"headgate/gateway/bgpconfig"
+	"headgate/gateway/failure"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/group/drift"
@@ -256,6 +257,11 @@ func externalCauses() []cause {
 		{health.RouteFailing, noFailure, func(h *host) {
 			route := traffic.ParseLabel("shop.test\nshop/web\ncart\n80")
 			h.failingRoutes = []traffic.RouteFigures{{RouteKey: route, Figures: traffic.Figures{Requests: 100, ErrorShare: 0.86}}}
+		}},
+		{health.RouteUnanswered, noFailure, func(h *host) {
+			gaveUp := []failure.Summary{{Host: "shop.test", Object: "shop/web", Service: "cart", Reason: failure.ClientGaveUp, Failed: 3}}
+			failure.Rank(gaveUp)
+			h.Conditions = symptoms.ShownConditions(nil, traffic.Traffic{Unanswered: gaveUp}, neverClosed)
 		}},
 		{health.ManyRetries, noFailure, func(h *host) {
 			retried := traffic.ServiceRetries{Requests: 100, Retries: 29}

@@ -2,7 +2,7 @@ import { useLive } from "../api";
 import type { CertificatesCertificate as Certificate } from "../api.gen";
 import { count, duration, utcDay } from "../format";
 import { linkTo } from "../location";
-import { Badge, Card, Failure, Heading, Message, Tags } from "../parts/basics";
+import { Card, Failure, Heading, Message, State, Tags } from "../parts/basics";
 import { Level } from "../parts/problems";
 import { type Column, counted, PagedTable, paging, Search, type View } from "../parts/table";
 
@@ -13,16 +13,12 @@ function NextOrder({ acme }: Certificate) {
   return <div class="soft">next order {left > 0 ? `in ${duration(left)}` : "is due"}</div>;
 }
 
-function expiry({ notAfter, expiresSoon, acme }: Certificate) {
-  if (!notAfter) return <Badge tone="warn">{acme ? "not issued" : "not known"}</Badge>;
+function expiry({ notAfter, verdict }: Certificate) {
+  if (!notAfter) return <State verdict={verdict} />;
   const left = Date.parse(notAfter) - Date.now();
   return (
     <>
-      {left < 0 ? (
-        <Badge tone="bad">expired {duration(left)} ago</Badge>
-      ) : (
-        <Badge tone={expiresSoon || acme?.state === "failing" ? "warn" : "good"}>in {duration(left)}</Badge>
-      )}{" "}
+      <State verdict={verdict} /> {left < 0 ? `${duration(left)} ago` : `ends in ${duration(left)}`}{" "}
       <time class="soft" dateTime={notAfter} title={notAfter}>
         {utcDay(notAfter)}
       </time>

@@ -45,8 +45,8 @@ const views = new Map<string, FunctionComponent<View>>([
   ["clients", Clients],
 ]);
 
-export function Page({ page, params, overview, away }: Place & { overview: OverviewOverview | undefined; away: boolean }) {
-  if (page === "") return overview ? <Overview overview={overview} away={away} /> : null;
+export function Page({ page, params, overview, stale }: Place & { overview: OverviewOverview | undefined; stale: boolean }) {
+  if (page === "") return overview ? <Overview overview={overview} stale={stale} /> : null;
   const Content = views.get(page);
   return Content ? <Content params={params} /> : <Empty>There is no such page.</Empty>;
 }

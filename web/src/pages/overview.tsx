@@ -2,8 +2,8 @@ import { useState } from "preact/hooks";
 import type { OverviewAttention, OverviewEdgeHost, OverviewOverview, TrafficGroupTraffic, TrafficRouteFigures } from "../api.gen";
 import { count, plural, rate } from "../format";
 import { linkTo } from "../location";
-import { Accept, Drain, LogLevel, OpenConnections, Reload, Undrain } from "../parts/actions";
-import { Badge, Card, Command, Heading, Message, Notice, Since, Tags, type Tone } from "../parts/basics";
+import { Accept, Drain, LogLevel, Reload, Undrain } from "../parts/actions";
+import { Badge, Card, Command, Heading, Message, Notice, Since, State, Tags } from "../parts/basics";
 import { Charts } from "../parts/charts";
 import { Clusters } from "../parts/clusters";
 import { Failures } from "../parts/failures";
@@ -15,25 +15,6 @@ import { NoVips, ownerColumns } from "./vips";
 /** More items would push the charts off a wall display. */
 const fewItems = 3;
 const fewRows = 6;
-
-/** The failures of each route are lost in a restart, and are judged over half a minute. */
-const warmUpMs = 30_000;
-
-function verdict({ attention, moreAttention, traffic, groupTraffic, queues, time, started }: OverviewOverview) {
-  if (!attention?.length) {
-    if (queues?.length) return <Badge tone="warn">Requests wait for free pods</Badge>;
-    if ((groupTraffic ?? traffic).unavailable) return <Badge tone="idle">Nothing needs attention, but requests are not counted</Badge>;
-    if (Date.parse(time) - Date.parse(started) < warmUpMs)
-      return <Badge tone="idle">The daemon has just started, and knows of no issue yet</Badge>;
-    return <Badge tone="good">Nothing needs attention</Badge>;
-  }
-  const n = attention.length + moreAttention;
-  return (
-    <Badge tone={attention.some((a) => a.severity === "critical") ? "bad" : "warn"}>
-      {plural(n, "issue")} {n === 1 ? "needs" : "need"} attention
-    </Badge>
-  );
-}
 
 function details({ topic, subject }: OverviewAttention): string | undefined {
   const pages: Record<string, string> = {
@@ -81,14 +62,12 @@ function Attention({ overview: { attention, moreAttention, host } }: { overview:
   );
 }
 
-const tones: Record<string, Tone> = { ok: "good", "needs attention": "warn", degraded: "warn", drained: "idle" };
-
 /** Shows the state in the words of `headgate status`. A lowered grade follows, because it explains why addresses move. */
-function hostHealth({ grade, state, reason, openConnections }: OverviewEdgeHost) {
+function hostHealth({ grade, verdict, reason, drain }: OverviewEdgeHost) {
   const reasons = grade?.reasons?.map(({ message, detail }) => (detail ? `${message} (${detail})` : message));
   return (
     <>
-      <Badge tone={tones[state] ?? "bad"}>{state}</Badge> <OpenConnections count={openConnections} />{" "}
+      <State verdict={verdict} /> <State verdict={drain} />{" "}
       <span class="soft">
         <Message text={reasons ? `grade ${grade?.grade}: ${reasons.join("; ")}` : (reason ?? "")} />
       </span>
@@ -150,16 +129,17 @@ const routeColumns: Column<TrafficRouteFigures>[] = [
 ];
 const routeId = (r: TrafficRouteFigures) => [r.host, r.kind, r.object, r.service, r.port].join(" ");
 
-export function Overview({ overview, away }: { overview: OverviewOverview; away: boolean }) {
+export function Overview({ overview, stale }: { overview: OverviewOverview; stale: boolean }) {
   const { host, hosts, vips, counts, queues, groupTraffic: group } = overview;
   const traffic = group ?? overview.traffic;
   const all = group ? "All on this host" : "All";
   const requests = queues?.length ? "finished requests" : "requests";
+  const owners = hosts?.filter((h) => h.owns > 0).map((h) => h.name) ?? [];
   const drained = hosts?.[0]?.drained;
   const noneOf = (what: string) => (traffic.unavailable ? "Requests are not counted." : `No ${what} in the last half minute.`);
   return (
     <>
-      <Heading title={away ? "The last good state" : verdict(overview)}>
+      <Heading title={stale ? "The last good state" : <State verdict={overview.verdict} />}>
         <span class="soft">
           {plural(counts.routes, "route")} · {plural(overview.services, "Service")} · {plural(overview.pods, "pod")} · revision{" "}
           {overview.revision}
@@ -170,7 +150,9 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
       {traffic.unavailable && <Notice tone="idle">There are no traffic statistics: {traffic.unavailable}</Notice>}
       {group?.only && (
         <Notice tone="idle">
-          This is the traffic of {group.only} alone. <a href={linkTo("")}>Show the whole group</a>
+          This is the traffic of {group.only} alone.{" "}
+          {!owners.includes(group.only) && owners.length > 0 && `The VIPs are at ${owners.join(", ")}. `}
+          <a href={linkTo("")}>Show the whole group</a>
         </Notice>
       )}
       <Charts traffic={traffic} where={whose(group)} />

@@ -2,7 +2,7 @@ import { useLive } from "../api";
 import type { RoutesRoute } from "../api.gen";
 import { plural, rate } from "../format";
 import { linkTo } from "../location";
-import { Badge, Card, Fact, Failure, Heading, Tags } from "../parts/basics";
+import { Badge, Card, Fact, Failure, Heading, State, Tags } from "../parts/basics";
 import { Checks, Policies } from "../parts/checks";
 import { Failures } from "../parts/failures";
 import { figureColumns } from "../parts/figures";
@@ -14,7 +14,7 @@ const anyHost = "(any host)";
 const figures = figureColumns((route: RoutesRoute) => route.traffic);
 
 function Name({ route }: { route: RoutesRoute }) {
-  const { host, type, path, listener, when, object, problems, cause, severity } = route;
+  const { host, type, path, listener, when, object } = route;
   return (
     <>
       <a href={linkTo("routes/one", { host, class: route.class, type, path, listener, when, object: listener && object })}>
@@ -28,14 +28,15 @@ function Name({ route }: { route: RoutesRoute }) {
           {when && `${when}, `}on {listener}
         </p>
       )}
-      {cause && (
-        <p title={problems?.find((p) => p.reason === cause)?.message}>
-          <Badge tone={severity === "critical" ? "bad" : "warn"}>{cause}</Badge>
-        </p>
-      )}
     </>
   );
 }
+
+const state = ({ verdict, problems, cause }: RoutesRoute) => (
+  <span title={problems?.find((p) => p.reason === cause)?.message}>
+    <State verdict={verdict} />
+  </span>
+);
 
 const failure = ({ invalid, partly }: RoutesRoute) => `answers ${invalid ? 500 : 503}${partly ? " in part" : ""}`;
 
@@ -63,6 +64,7 @@ function Backends({ route }: { route: RoutesRoute }) {
 
 const columns: Column<RoutesRoute>[] = [
   { title: "Hostname and path", cell: (route) => <Name route={route} /> },
+  { title: "State", cell: state },
   {
     title: "Source",
     cell: (route) => (
@@ -154,6 +156,7 @@ export function Route({ params }: View) {
       <div class="columns">
         <Card title="Route">
           <dl class="facts padded">
+            <Fact name="State">{state(route)}</Fact>
             <Fact name="Match">
               {route.type} <code>{route.path}</code> {route.when}
             </Fact>

@@ -1,8 +1,8 @@
 import { useLive } from "../api";
-import type { PeersPod, PeersUpstream } from "../api.gen";
+import type { LuapushPeerTraffic, PeersPod, PeersUpstream } from "../api.gen";
 import { count, latency, none, percent, plural } from "../format";
 import { linkTo } from "../location";
-import { Badge, Card, Failure, Heading, Message, Notice, type Tone } from "../parts/basics";
+import { Card, Failure, Heading, Message, Notice, State } from "../parts/basics";
 import { Problems } from "../parts/problems";
 import { serviceOf } from "../parts/queues";
 import { type Column, counted, PagedTable, paging, Search, type View } from "../parts/table";
@@ -10,17 +10,6 @@ import { type Column, counted, PagedTable, paging, Search, type View } from "../
 function number<Row>(title: string, of: (row: Row) => number | undefined): Column<Row> {
   const cell = (n: number | undefined) => (n ? count(n) : <span class="soft">{n ?? none}</span>);
   return { title, number: true, cell: (row) => cell(of(row)) };
-}
-
-function health(u: PeersUpstream) {
-  if (u.peers === 0) return <Badge tone="bad">no ready pods</Badge>;
-  if (u.down === u.peers) return <Badge tone="bad">all are down</Badge>;
-  if (u.panic) return <Badge tone="bad">most are down or ejected</Badge>;
-  if (u.down + u.ejected > 0) return <Badge tone="warn">some are down or ejected</Badge>;
-  if (u.failureReason) return <Badge tone="warn">requests fail: {u.failureReason}</Badge>;
-  if (u.queued) return <Badge tone="warn">requests wait for a free pod</Badge>;
-  // Without requests or health checks, a dead pod looks the same as a working one.
-  return u.draining === u.peers ? <Badge tone="warn">all are draining</Badge> : <Badge tone="idle">no failures seen</Badge>;
 }
 
 /** An upstream such as "shop/idp.example.com/443#url" is not a Service, but the host of a URL, for example an identity provider. */
@@ -36,8 +25,9 @@ function name({ upstream }: PeersUpstream) {
 
 const serviceColumns: Column<PeersUpstream>[] = [
   { title: "Service and port", cell: name },
-  { title: "Health", cell: health },
-  number("Pods", (u) => u.peers),
+  { title: "Health", cell: (u) => <State verdict={u.verdict} /> },
+  number("Pods", (u) => u.peers + (u.unready ?? 0)),
+  number("Not ready", (u) => u.unready ?? 0),
   number("Down", (u) => u.down),
   number("Ejected", (u) => u.ejected),
   number("Draining", (u) => u.draining),
@@ -61,31 +51,26 @@ export function Services({ params }: View) {
   );
 }
 
-const tones: Record<string, Tone> = { down: "bad", ejected: "bad", unused: "warn", "not ready": "warn" };
-
 /** A pod that fails keeps the samples from before, so its time would mislead. */
 function responseMs({ state, peer }: PeersPod): number | undefined {
   return state === "down" || state === "ejected" || peer?.failures ? undefined : peer?.latencyMs || peer?.ewmaMs || undefined;
 }
 
-/** "up" only means that the pod gets requests. Without a response or a health check, a dead pod looks the same. */
-function judge(pod: PeersPod): { tone: Tone; doubt?: string } {
-  if (pod.state !== "up") return { tone: tones[pod.state] ?? "idle" };
-  if (pod.peer?.failures || (pod.peer?.lastError && !responseMs(pod))) return { tone: "warn" };
-  return pod.checked || responseMs(pod) ? { tone: "good" } : { tone: "idle", doubt: "this host has no recent sign of life from it" };
+function share(title: string, of: (recent: LuapushPeerTraffic) => number): Column<PeersPod> {
+  const cell = ({ peer }: PeersPod) => (peer?.recent ? percent(of(peer.recent)) : <span class="soft">{none}</span>);
+  return { title, number: true, cell };
 }
 
 export function PodState({ pod }: { pod: PeersPod }) {
-  const { state, why, peer } = pod;
-  const { tone, doubt } = judge(pod);
+  const { verdict, why, peer } = pod;
   const notes = [
-    why ?? doubt,
+    why,
     peer?.lastError && `last error: ${peer.lastError.reason}, ${peer.lastError.secondsAgo} s ago`,
     peer && peer.share < 1 && `slow start: ${percent(peer.share)} of its share`,
   ];
   return (
     <>
-      <Badge tone={tone}>{state}</Badge>{" "}
+      <State verdict={verdict} />{" "}
       <span class="soft">
         <Message text={notes.filter(Boolean).join("; ")} />
       </span>
@@ -104,6 +89,8 @@ const podColumns: Column<PeersPod>[] = [
   },
   { title: "Node", cell: (pod) => pod.node },
   { title: "State", cell: (pod) => <PodState pod={pod} /> },
+  share("Share of requests", (recent) => recent.shareOfRequests),
+  share("Share of errors", (recent) => recent.shareOfErrors),
   {
     title: "Answers in",
     number: true,

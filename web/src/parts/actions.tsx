@@ -1,7 +1,6 @@
 import { call } from "../api";
 import type { AdminReconfiguration, OverviewOverview, OverviewVIP } from "../api.gen";
 import { plural } from "../format";
-import { Badge } from "./basics";
 import { ConfirmButton, type Outcome } from "./confirm";
 
 function drainEffect({ host, hosts, vips }: OverviewOverview): string {
@@ -25,12 +24,6 @@ async function drain(): Promise<Outcome> {
 }
 
 const stillOpen = (count: number) => `${plural(count, "connection")} ${count === 1 ? "is" : "are"} still open`;
-
-/** Shows whether stopping a drained host would cut clients off. */
-export function OpenConnections({ count }: { count: number | null | undefined }) {
-  if (typeof count !== "number") return null;
-  return count > 0 ? <Badge tone="warn">{stillOpen(count)}</Badge> : <Badge tone="good">no HTTP connection is open</Badge>;
-}
 
 export function Drain({ overview }: { overview: OverviewOverview }) {
   return <ConfirmButton label="Drain" question={`Drain ${overview.host}?`} run={drain} effect={drainEffect(overview)} />;

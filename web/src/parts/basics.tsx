@@ -1,5 +1,6 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
+import type { HealthVerdict } from "../api.gen";
 import { clock, day, duration } from "../format";
 
 export type Tone = "good" | "warn" | "bad" | "idle";
@@ -30,6 +31,11 @@ export function Badge({ tone, children }: Parent & { tone: Tone }) {
       {children}
     </span>
   );
+}
+
+/** Shows a state as the daemon has judged it. No page decides by itself that something is healthy. */
+export function State({ verdict }: { verdict: HealthVerdict | undefined }) {
+  return verdict ? <Badge tone={verdict.tone as Tone}>{verdict.text}</Badge> : null;
 }
 
 export function Notice({ tone, children }: Parent & { tone: Tone }) {

@@ -87,6 +87,7 @@ local peer_registry = peers.new({
     semaphore = semaphore, log = log_notice, backlog = peer_backlog, turns = client_turns,
     workers = ngx.worker.count, get = get_variable, client_closed = connection.closed,
     defer = core.cleanups.defer, is_body_unsent = upload_judge.is_body_unsent, on_cut_upload = upload_judge.examine,
+    set_reason = function(reason) ngx.var.headgate_reason = reason end,
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),
     refresh = function(id)
         if upstreams:get(id, state:stamp()) then
@@ -194,6 +195,7 @@ return {
     start = start_periodic_work,
     cluster_activity = activity,
     hang_detector = hung_peer_detector,
+    request_scanner = request_scanner,
     on_replace = slow_start.push_observer({
         state = core.dict, dict = ngx.shared.headgate_peers, decode = cjson.decode, now = monotonic_now,
     }),

@@ -111,6 +111,10 @@ local request_metrics = metrics.new({
     yield = yield, block = block_for_a_millisecond,
 })
 
+if config.metrics then
+    balancing.request_scanner.on_answer = function(label) request_metrics:note_open_answer(label) end
+end
+
 local function lacks_source_port(address)
     local upstream_state = peer_registry.runtimes[handover.upstream() or ""]
     local peer = upstream_state and peers_by_address(upstream_state)[address]

@@ -79,7 +79,7 @@ function _M.log(has_filter_failure)
     if upstream_id then
         peer_registry:finished(upstream_id, status, get_variable)
         if observe_upstream then
-            observe_upstream(upstream_id)
+            observe_upstream(upstream_id, status)
         end
     end
     local reason
