@@ -64,14 +64,14 @@ func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.C
 	}
 	s := localStatus(ctx)
 	fetching.Wait()
-	var site traffic.Traffic
 	if groupTraffic != nil {
-		site = groupTraffic.Traffic
+		s.FailedRequests = groupTraffic.Failures
+		s.Conditions = symptoms.ShownConditions(s.Conditions, groupTraffic.Traffic, rp.whyClosed)
 	} else {
-		site = rp.telemetry.traffic.Traffic(maxFailingRoutes)
+		local := traffic.Traffic{Failures: rp.telemetry.traffic.Failures(), Unanswered: rp.telemetry.traffic.Unanswered()}
+		s.FailedRequests = local.Failures[:min(len(local.Failures), maxFailingRoutes)]
+		s.Conditions = symptoms.WithUnansweredRoutes(s.Conditions, local, rp.whyClosed)
 	}
-	s.FailedRequests = site.Failures
-	s.Conditions = symptoms.ShownConditions(s.Conditions, site, rp.whyClosed)
 	s.IgnoredIngresses = rp.ignoredIngresses()
 	s.Unserved = rp.unservedLines()
 	return s

@@ -23,6 +23,12 @@ func ShownConditions(own health.List, site traffic.Traffic, whyClosed WhyClosed)
 			list = append(list, c)
 		}
 	}
+	return WithUnansweredRoutes(list, site, whyClosed)
+}
+
+// WithUnansweredRoutes adds RouteUnanswered for each route that no other condition covers. It reads only Failures and Unanswered of site.
+func WithUnansweredRoutes(conditions health.List, site traffic.Traffic, whyClosed WhyClosed) health.List {
+	list := slices.Clip(conditions)
 	add := func(summary failure.Summary, severity health.Severity) {
 		c := withRoute(conditionWithReason(summary, whyClosed), traffic.RouteOf(summary))
 		c.Code, c.Severity = health.RouteUnanswered, severity

@@ -58,7 +58,8 @@ func TestFileOfReleases(t *testing.T) {
 }
 
 func TestLongRequestsInAFileOfTheFirstFormat(t *testing.T) {
-	stored, err := parseHistory([]byte(`[{"Number":7,"Counts":{"Requests":10,"Durations":[1,0,0,0,0,0,0,0,0,0,0,9],"LongDurations":[4,2,1]}}]`))
+	const text = `[{"Number":7,"Counts":{"Requests":10,"Durations":[1,0,0,0,0,0,0,0,0,0,0,9],"LongDurations":[4,2,1]}}]`
+	stored, err := parseHistory([]byte(text))
 	want := step{Number: 7, Counts: counts{Requests: 10, Durations: [buckets]uint32{0: 1, bucket10To30s: 2, 4, 2, 1}}}
 	if err != nil || !slices.Equal(stored.Steps, []step{want}) {
 		t.Errorf("got %+v, %v", stored, err)

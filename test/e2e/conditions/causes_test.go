@@ -262,6 +262,7 @@ func externalCauses() []cause {
 			gaveUp := []failure.Summary{{Host: "shop.test", Object: "shop/web", Service: "cart", Reason: failure.ClientGaveUp, Failed: 3}}
 			failure.Rank(gaveUp)
 			h.Conditions = symptoms.ShownConditions(nil, traffic.Traffic{Unanswered: gaveUp}, neverClosed)
+			h.Conditions[0].FailureReason = "" // The commands would show it in place of the code.
 		}},
 		{health.ManyRetries, noFailure, func(h *host) {
 			retried := traffic.ServiceRetries{Requests: 100, Retries: 29}

@@ -228,6 +228,11 @@ func TestCancelAbandoned(t *testing.T) {
 				next.leave()
 				s.awaitHeld(p, 0)
 			}
+			// A client that leaves a pod after a second has given up too.
+			s.awaitCount("clients that left the queue", len(requests), func() int { return min(len(requests), s.failures("client-gave-up")) })
+			if refused := s.failures("backend-busy"); refused > 0 {
+				t.Errorf("%d clients that left count as refused", refused)
+			}
 			if timeouts := s.failures("endpoint-timeout"); timeouts > 0 {
 				t.Errorf("%d requests stayed at the pod until their timeout", timeouts)
 			}
