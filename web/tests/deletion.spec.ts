@@ -46,7 +46,7 @@ test("a mass deletion is held back until an admin accepts it", async ({ page, ga
     await confirm(page, "good", "The deletion is confirmed");
     await eventually(async () => expect(await gateway.request("site-7.example.com")).toBe(404));
     await hurry(page);
-    await expect(page.getByRole("main")).toContainText(/No issue is known, but no recent request has succeeded\s*0 routes ·/);
+    await expect(page.getByRole("main")).toContainText(/Nothing needs attention\s*0 routes ·/);
     await follow(page, "Changes");
     await follow(page, "Audit log");
     await expect(row(page, "accept")).toHaveText([/deletionOnly.*done/, /deletionOnly.*done/]);
