@@ -19,8 +19,9 @@ type LoadBalancer struct {
 	// unless it is in a pool.
 	WithoutClass bool `mapstructure:"withoutClass"`
 
-	// Serve Services of type LoadBalancer [on the hosts' own addresses](../applications/load-balancer-services.md#use-the-hosts-own-addresses),
-	// unless they ask for a pool or an address, or may be private. Whoever may create a Service can then open a port to the clients.
+	// Serve Services of type LoadBalancer
+	// [on the hosts' own addresses](../applications/load-balancer-services.md#use-the-hosts-own-addresses), unless they ask for a pool or
+	// an address, or may be private. Whoever may create a Service can then open a port to the clients.
 	OnHosts bool `mapstructure:"onHosts"`
 
 	// Preserve the client IP for Services with externalTrafficPolicy: Local. The nodes must be on the same link as all edge hosts. Use the
@@ -28,9 +29,10 @@ type LoadBalancer struct {
 	DirectReturn bool `mapstructure:"directReturn"`
 
 	// Address pools for Services of type LoadBalancer, as CIDRs or ranges. Use the same pools on all hosts. Without a pool or
-	// onHosts, no such Service is served. To stop serving Services that already have an address, set [] explicitly. Optional fields are interface,
-	// autoAssign, avoidBuggyIPs, priority, namespaces, namespaceSelectors and serviceSelectors. When you first use namespaceSelectors,
-	// restart the daemon. With minimal roles, run headgate bootstrap with this file then, and when you add the first pool.
+	// onHosts, no such Service is served. To stop serving Services that already have an address, set [] explicitly. Optional fields are
+	// interface, autoAssign, avoidBuggyIPs, priority, namespaces, namespaceSelectors and serviceSelectors. When you first use
+	// namespaceSelectors, restart the daemon. With minimal roles, run headgate bootstrap with this file then, and when you add the first
+	// pool.
 	Pools []Pool `mapstructure:"pools" values:"list of {name, addresses, …}" example:"[{name: lan, addresses: [192.0.2.20-192.0.2.29]}]" show:"plain"` // nil if the key is not written
 
 	// Also use the IPAddressPools of MetalLB in this namespace that an L2Advertisement or a

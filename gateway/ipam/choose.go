@@ -256,7 +256,8 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 	isHeldByOurObject := len(a.holdersByAddress[address]) > 0
 	if owner != "" && !isHeldByOurObject && !balancesAPIServers {
 		if owner == EdgeHost && req.Gateway == nil {
-			return fmt.Errorf("%s belongs to %s; ask for another address, or for none if the administrator sets loadBalancer.onHosts", address, owner)
+			return fmt.Errorf("%s belongs to %s; ask for another address, or for none if the administrator sets loadBalancer.onHosts",
+				address, owner)
 		}
 		return fmt.Errorf("%s belongs to %s; ask for another address", address, owner)
 	}

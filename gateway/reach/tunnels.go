@@ -16,7 +16,8 @@ func (p *Planner) explainTunnelFault(n *node, path *podPath) string {
 	if toNode.Discards {
 		return fmt.Sprintf("the route %s discards the packets to the node: if a tunnel leads there, it is not running", toNode.To)
 	}
-	if toNode.To.Bits() == 0 && isPrivate(access.address) && toNode.Source.IsValid() && !isPrivate(toNode.Source) && !path.managedRoutesWorked {
+	leadsToInternet := toNode.To.Bits() == 0 && toNode.Source.IsValid() && !isPrivate(toNode.Source)
+	if leadsToInternet && isPrivate(access.address) && !path.managedRoutesWorked {
 		return fmt.Sprintf("the node has the private address %s, but only the default route on %s leads there: "+
 			"if a tunnel should, it is not running, or lacks that address (WireGuard: AllowedIPs); if your own router does, "+
 			"let it route %s to the node, or use NodePorts", access.address, toNode.Interface, path.destinations[0].prefix)

@@ -18,7 +18,8 @@ func newRentedServer(t *testing.T, table int, networks ...string) *world {
 		Addresses:     []netip.Addr{ip("10.99.0.1"), public}, Tunnels: []string{"wg0"},
 	}
 	for _, network := range networks {
-		w.Host.Routes = append(w.Host.Routes, reach.ForeignRoute{To: cidr("%s", network), Interface: "wg0", Source: ip("10.99.0.1"), Table: table})
+		route := reach.ForeignRoute{To: cidr("%s", network), Interface: "wg0", Source: ip("10.99.0.1"), Table: table}
+		w.Host.Routes = append(w.Host.Routes, route)
 	}
 	return w
 }

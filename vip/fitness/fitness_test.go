@@ -24,7 +24,8 @@ func viewOf(states ...string) (s speaker.Status) {
 		if i == 0 {
 			s = speaker.Status{Host: name, Ready: ready, Draining: drained, Grade: assessment}
 		} else {
-			s.Members = append(s.Members, speaker.MemberStatus{Host: name, Alive: state != "dead", Ready: ready, Draining: drained, Grade: assessment})
+			member := speaker.MemberStatus{Host: name, Alive: state != "dead", Ready: ready, Draining: drained, Grade: assessment}
+			s.Members = append(s.Members, member)
 		}
 	}
 	return s

@@ -32,8 +32,8 @@ func newJoin() *cobra.Command {
 		Use:   "join [STRING | -]",
 		Short: "Add this host to a group, with the string that init printed",
 		Long: `join reads the string that 'headgate init' printed on the first host. It contains the name of the group, its edge hosts,
-the VIPs or publish.hosts, and its SECRET. Whoever has the string can take the VIPs: treat it as a password. With -, join reads it from standard
-input, so that it does not appear in the list of processes or in the shell's history.
+the VIPs or publish.hosts, and its SECRET. Whoever has the string can take the VIPs: treat it as a password. With -, join
+reads it from standard input, so that it does not appear in the list of processes or in the shell's history.
 
 join writes the same files as init. The string does not contain the settings that differ between hosts, so pass
 --interface and a source of objects: --kubeconfig, --api-server with --token-file and --ca, --manifests, or

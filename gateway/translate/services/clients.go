@@ -81,7 +81,7 @@ func warnAboutIgnoredExposure(c *claim.Claim, lb *snapshot.LoadBalancer) {
 	for _, name := range slices.Sorted(maps.Keys(lb.Annotations)) {
 		if snapshot.ChoosesNetwork(name, lb.Annotations[name]) {
 			c.Problems = append(c.Problems, c.Warning(annotations.Field(name), problem.UnusedAnnotation,
-				"the annotation is ignored, so the address is reachable wherever its pool is; choose a pool with "+
+				"the annotation chooses no pool, so an address is reachable wherever its pool is; choose a pool with "+
 					snapshot.ServicePrefix+"address-pool or write spec.loadBalancerSourceRanges, and remove the annotation"))
 		}
 	}

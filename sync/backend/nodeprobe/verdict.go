@@ -53,7 +53,7 @@ func (v *verdict) recordRound(attempts []reach.Attempt, c Config) time.Duration 
 	return c.Interval
 }
 
-// No LAN has a round trip of distantAbove. The gap to nearBelow keeps the verdict from flapping, because each change is pushed to the proxy.
+// No LAN has a round trip of distantAbove. The gap to nearBelow keeps the verdict from flapping, because each change causes a push.
 const distantAbove, nearBelow = 10 * time.Millisecond, 5 * time.Millisecond
 
 func (v *verdict) recordRoundTrip(roundTrip time.Duration) {
