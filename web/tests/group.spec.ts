@@ -42,7 +42,8 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
   };
   await gateway.signIn(page);
   await owned("edge1");
-  await expect(card(page, "Edge hosts")).toContainText(/edge2\s*ok/);
+  // The kernel cannot forward to the loopback pod, and the status of each host says so.
+  await expect(card(page, "Edge hosts")).toContainText(/edge2\s*needs attention.*is left out/);
   const requests = page.getByRole("region", { name: "Requests" });
   await eventually(async () => {
     await hurry(page);

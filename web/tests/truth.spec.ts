@@ -71,7 +71,7 @@ test("the views agree with what clients get", async ({ page, gateway }) => {
     await ask("https://shop.example.com/cart");
     await expect(main.locator(".notice.good")).toHaveText("Routed to shop/cart/80.");
     await expect(card(page, "How the request is routed")).toContainText(/cart-2 127\.0\.1\.2\S* not ready/);
-    await expect(card(page, "How the request is routed")).toContainText(/cart-1 127\.0\.1\.1\S* up/);
+    await expect(card(page, "How the request is routed")).toContainText(/cart-1 127\.0\.1\.1\S* no recent success/);
     expect(await gateway.request("staff.example.com")).toBe(401);
     await ask("http://staff.example.com/");
     await expect(main.locator(".notice.bad")).toContainText(/^401/);
