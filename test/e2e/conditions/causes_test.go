@@ -123,6 +123,9 @@ func sourceCauses() []cause {
 		{health.AddressNotPublished, noFailure, func(h *host) { // The tests of ops/symptoms cause it.
 			h.Conditions.Add(health.AddressNotPublished, "Ingresses get no address")
 		}},
+		{health.UnknownHostName, noFailure, func(h *host) { // The tests of component/publish cause it.
+			h.Conditions.Add(health.UnknownHostName, "publish.hosts names edge9, which is no host of the group")
+		}},
 		{health.KubeconfigServerDown, noFailure, func(h *host) { h.Source.FailedAPIServer = "https://192.0.2.9:6443" }},
 		{health.BuildSlow, noFailure, func(h *host) { h.builds.Start(h.Time.Add(-time.Minute)) }},
 	}
@@ -248,6 +251,7 @@ func externalCauses() []cause {
 		// ends.
 		{health.NoStandby, noFailure, func(h *host) { h.vip.HasLongLifetime = true }},
 		{health.HostNameClash, noFailure, func(h *host) { h.vip.Gossip = &gossip.Status{Clash: "another host is called edge1"} }},
+		{health.MembersIgnored, noFailure, func(h *host) { h.vip.IgnoredMembers = "vip.members is set, but there is no key" }},
 		// Together with this host, MaxHosts other members are one too many.
 		{health.GroupTooLarge, noFailure, func(h *host) { h.vip.Members = slices.Repeat(h.vip.Members, speaker.MaxHosts) }},
 		{health.HostsDiffer, noFailure, func(h *host) {
