@@ -60,7 +60,7 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 	if now.Sub(s.failingRoutesAt) >= failingRoutesInterval {
 		s.failingRoutesAt = now
 		meter := &rp.telemetry.traffic
-		rp.endStreaksOfRemovedRoutes()
+		rp.endObsoleteStreaks()
 		recent := traffic.Traffic{Failing: meter.Failing(maxFailingRoutes), Failures: meter.Failures(), Streaks: meter.Streaks()}
 		s.failingRoutes = symptoms.FailingRoutes(recent, rp.whyClosed)
 		s.manyRetries = s.retryDetector.Observe(now, meter.Retries(symptoms.MinRetriedServices))
@@ -105,9 +105,8 @@ func (s *symptomState) dismissLosses(gracePeriod time.Duration) bool {
 	return s.lossDetector.Accept()
 }
 
-// endStreaksOfRemovedRoutes ends none before the first build, because the outline of the stored state lacks the routes of unmatched
-// requests.
-func (rp *reporter) endStreaksOfRemovedRoutes() {
+// endObsoleteStreaks ends none before the first build, because the outline of the stored state lacks the routes of unmatched requests.
+func (rp *reporter) endObsoleteStreaks() {
 	meter := &rp.telemetry.traffic
 	streaks := slices.Concat(meter.Streaks(), meter.Unanswered())
 	if len(streaks) == 0 {
@@ -115,7 +114,7 @@ func (rp *reporter) endStreaksOfRemovedRoutes() {
 	}
 	table, isBuilt := rp.routeTable()
 	for _, streak := range streaks {
-		if route := traffic.RouteOf(streak); isBuilt && !table.HasRoute(route) {
+		if route := traffic.RouteOf(streak); isBuilt && !table.CanFail(route, streak.Reason) {
 			meter.EndStreak(route)
 		}
 	}

@@ -120,8 +120,12 @@ func ClosingProblem(sorted []problem.Problem, route *model.Route) (_ admin.Probl
 	return suspects[0], true
 }
 
-// HasRoute reports whether requests can still be counted under key. They cannot once the route is deleted, or leads to another Service.
-func (t Table) HasRoute(key traffic.RouteKey) bool { return len(t.routesOf(key)) > 0 }
+// CanFail reports whether requests that are counted under key can still fail for a reason. They cannot once the route is deleted, or leads
+// to another Service. Nor can the pods fail them once the route responds itself, for example with a redirect.
+func (t Table) CanFail(key traffic.RouteKey, reason failure.Reason) bool {
+	needsPods := failure.Describe(reason).AboutBackend
+	return slices.ContainsFunc(t.routesOf(key), func(route *model.Route) bool { return !needsPods || !route.RespondsItself() })
+}
 
 // routesOf returns the routes whose requests are counted under key.
 func (t Table) routesOf(key traffic.RouteKey) (routes []*model.Route) {

@@ -10,8 +10,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"headgate/gateway/failure"
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/filter/cors"
+	"headgate/gateway/filter/redirect"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -78,7 +80,7 @@ func TestClosedExplainsRejectedPaths(t *testing.T) {
 	}
 }
 
-func TestHasRoute(t *testing.T) {
+func TestOnlyAServedRouteCanFail(t *testing.T) {
 	table := shopTable()
 	next := canary.Canary{From: [5]string{"Ingress", "shop", "next", "next", "80"}}
 	table.Model.Hosts[0].Routes[1].Filters = []model.Filter{canary.Filter{List: []canary.Canary{next}}}
@@ -88,9 +90,27 @@ func TestHasRoute(t *testing.T) {
 		"a.test\nshop/web\nearlier\n80": false,
 		"b.test\nshop/web\nweb\n80":     false,
 	} {
-		if got := table.HasRoute(traffic.ParseLabel(label)); got != want {
+		if got := table.CanFail(traffic.ParseLabel(label), failure.ConnectionRefused); got != want {
 			t.Errorf("%q: got %v, want %v", label, got, want)
 		}
+	}
+}
+
+// A redirect is no answer, so without this rule a dead site that is redirected to a status page would keep its alert.
+func TestPodsCannotFailARouteThatOnlyRedirects(t *testing.T) {
+	table := shopTable()
+	host, key := table.Model.Hosts[0], traffic.ParseLabel("a.test\nshop/web\nweb\n80")
+	host.Routes[1].Filters = []model.Filter{redirect.Filter{Status: 302, Host: "status.test"}}
+	for reason, want := range map[failure.Reason]bool{
+		failure.ConnectionRefused: false, failure.NoEndpoints: false, failure.ClientGaveUp: false, failure.RouteClosed: true,
+	} {
+		if got := table.CanFail(key, reason); got != want {
+			t.Errorf("%s: got %v, want %v", reason, got, want)
+		}
+	}
+	host.Routes = append(host.Routes, ingressRoute(model.PathPrefix, "/api", "web"))
+	if !table.CanFail(key, failure.ConnectionRefused) {
+		t.Error("another path with the same statistics still leads to the pods, but cannot fail")
 	}
 }
 

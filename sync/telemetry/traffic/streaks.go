@@ -123,7 +123,7 @@ func (m *Meter) forgetOutcomesIfVIPsLeft(countVIPs func() (served, all int)) {
 	m.servedVIPs = served
 }
 
-// EndStreak is for a route that is gone, and so gets no request that could end its streak.
+// EndStreak is for a route that is gone or only redirects, and so gets no answer that could end its streak.
 func (m *Meter) EndStreak(route RouteKey) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
