@@ -32,7 +32,7 @@ func sampleBenchmark(behavior string) stage.Program {
 		<-ctx.Done()
 		switch behavior {
 		case "hangs":
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // The supervisor must end a benchmark that ignores the signal.
 		case "panics":
 			panic("interrupted")
 		}

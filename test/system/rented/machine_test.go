@@ -141,7 +141,7 @@ func await(t *testing.T, check func() error) time.Duration {
 		if time.Since(began) > patience {
 			t.Fatalf("not within %s: %v", patience, err)
 		}
-		time.Sleep(300 * time.Millisecond)
+		time.Sleep(300 * time.Millisecond) // the interval of the poll
 	}
 	return time.Since(began)
 }
@@ -149,7 +149,7 @@ func await(t *testing.T, check func() error) time.Duration {
 // hold fails the test unless check succeeds throughout the duration.
 func hold(t *testing.T, duration time.Duration, check func() error) {
 	t.Helper()
-	for began := time.Now(); time.Since(began) < duration; time.Sleep(300 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < duration; time.Sleep(300 * time.Millisecond) { // the interval of the poll
 		if err := check(); err != nil {
 			t.Fatalf("after %s: %v", time.Since(began).Round(time.Second), err)
 		}
