@@ -55,14 +55,14 @@ func (s *Source) assembleChanges(now time.Time) bool {
 	for id := range before {
 		if after[id] == nil {
 			patches.set(id, nil)
-			s.firstSeenTimes.setPresent(id, false, now)
+			s.firstSeenTimes.markMissing(id, now)
 		}
 	}
 	for id, o := range after {
 		if o != before[id] {
 			patches.set(id, o.value)
 			s.firstSeenTimes.stamp(o, now)
-			s.firstSeenTimes.setPresent(id, true, now)
+			s.firstSeenTimes.markPresent(id)
 		}
 	}
 	for name, patch := range patches {
@@ -215,7 +215,11 @@ func (s *Source) assembleAll(now time.Time) *assembly {
 	}
 	for id := range s.firstSeenTimes.entries {
 		_, isDefined := definedAt[id]
-		s.firstSeenTimes.setPresent(id, isDefined, now)
+		if isDefined {
+			s.firstSeenTimes.markPresent(id)
+		} else {
+			s.firstSeenTimes.markMissing(id, now)
+		}
 	}
 	for _, k := range snapshot.Kinds() {
 		k.Patch(next.objects, byKind[k.Name])

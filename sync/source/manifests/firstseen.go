@@ -89,11 +89,11 @@ func (f *firstSeen) observe(id objectID, now time.Time) time.Time {
 	return f.entries[id]
 }
 
-func (f *firstSeen) setPresent(id objectID, isPresent bool, now time.Time) {
+func (f *firstSeen) markPresent(id objectID) { delete(f.missingSince, id) }
+
+func (f *firstSeen) markMissing(id objectID, now time.Time) {
 	_, isKnown := f.entries[id]
-	if isPresent {
-		delete(f.missingSince, id)
-	} else if _, wasMissing := f.missingSince[id]; isKnown && !wasMissing {
+	if _, wasMissing := f.missingSince[id]; isKnown && !wasMissing {
 		f.missingSince[id] = now
 	}
 }
