@@ -1,5 +1,6 @@
 --- Answers /.headgate/health, on every hostname, for DNS providers that check the health of each edge host. The status is 503 while
 -- the VIP process says that clients should use another host, and 200 otherwise.
+local reasons = require "headgate.telemetry.reason"
 local respond = require("headgate.http.respond").send
 local whole_number = require "headgate.control.whole_number"
 
@@ -39,7 +40,9 @@ function _M.new(deps)
         end
         ngx.var.headgate_log = "0"
         ngx.header["Cache-Control"] = "no-store"
-        respond(ngx, deps.meta:get(KEY) and 503 or 200, "", "text/plain")
+        local status = deps.meta:get(KEY) and 503 or 200
+        reasons.set_if_error(ngx, status, "fixed-response") -- A 503 without a reason counts as a fault of the proxy.
+        respond(ngx, status, "", "text/plain")
         return true
     end
 end

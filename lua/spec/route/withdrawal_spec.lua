@@ -7,13 +7,13 @@ local function status_of(path, settings, is_withdrawn)
     local serve = withdrawal.new({
         ngx = ngx, settings = { get = function() return settings end }, meta = { get = function() return is_withdrawn end },
     })
-    return serve(path, 1) and ngx.status
+    return serve(path, 1) and ngx.status, ngx.var.headgate_reason
 end
 
 describe("the health path for DNS providers", function()
-    it("follows the VIP process", function()
-        assert.equal(200, status_of("/.headgate/health", { healthPath = true }, nil))
-        assert.equal(503, status_of("/.headgate/health", { healthPath = true }, true))
+    it("follows the VIP process, and does not count its 503 as a fault", function()
+        assert.same({ 200 }, { status_of("/.headgate/health", { healthPath = true }, nil) })
+        assert.same({ 503, "fixed-response" }, { status_of("/.headgate/health", { healthPath = true }, true) })
     end)
 
     it("leaves other paths, and hosts without publish.hosts, to the routes", function()
