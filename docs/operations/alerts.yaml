@@ -75,7 +75,11 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "This host cannot serve a TCP or UDP port. Run headgate services."}
       - alert: HeadgateManyErrors
-        expr: sum by (instance) (rate(headgate_proxy_requests_total{status=~"5.."}[5m])) / sum by (instance) (rate(headgate_proxy_requests_total[5m])) > 0.05
+        # The fixed responses without a route are those of /.headgate/health, which may be all that a drained host serves.
+        expr: >-
+          sum by (instance) (
+            rate(headgate_proxy_requests_total{status=~"5.."}[5m]) or -rate(headgate_proxy_failures_total{host="",reason="fixed-response"}[5m])
+          ) / sum by (instance) (rate(headgate_proxy_requests_total[5m])) > 0.05
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "More than 5 % of the requests fail. Run headgate top."}

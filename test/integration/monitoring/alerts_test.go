@@ -57,6 +57,12 @@ var alertScenarios = map[string][]alertCase{
 		{"", `headgate_vip_proxy_ready{instance="without-vips"} 0`},
 		// Only 1% of the requests get a 5xx status. A 404 does not count as an error.
 		{"", `headgate_proxy_requests_total{status="404"} 0+99; headgate_proxy_requests_total{status="502"} 0+1`},
+		// A drained host gets only the health checks of a DNS provider, and answers them with 503.
+		{
+			"",
+			`headgate_proxy_requests_total{instance="drained",status="503"} 0+6; ` +
+				`headgate_proxy_failures_total{instance="drained",reason="fixed-response"} 0+6`,
+		},
 	},
 	// No scraped host has the VIP. The unscraped host a may own it, so VIPNotOnOneHost must not fire.
 	"the owner is not scraped": {{"HostNotScraped", `up{job="headgate",instance="a"} 0; headgate_vip_active{instance="b",vip="web"} 0`}},
