@@ -14,7 +14,7 @@ local status_handlers = require "headgate.control.status"
 local traffic = require "headgate.telemetry.traffic"
 local upstream_handlers = require "headgate.control.upstreams"
 local whole_number = require "headgate.control.whole_number"
-local withdrawal = require "headgate.route.withdrawal"
+local withdrawal = require "headgate.control.withdrawal"
 local respond = require "headgate.http.respond"
 
 local _M = {}

@@ -2,27 +2,11 @@
 -- the VIP process says that clients should use another host, and 200 otherwise.
 local reasons = require "headgate.telemetry.reason"
 local respond = require("headgate.http.respond").send
-local whole_number = require "headgate.control.whole_number"
 
 local PATH = "/.headgate/health"
 local KEY = "withdrawn" -- in the dict `meta`. It expires, so that the check passes again if the VIP process has died.
 
-local _M = { PATH_BYTES = #PATH }
-
---- Create the handler of PUT /v1/withdrawn?seconds=N. 0 ends the withdrawal.
-function _M.handler(deps, http)
-    return function()
-        local seconds = whole_number(deps.ngx.req.get_uri_args().seconds)
-        if not seconds then
-            return http.send_error(400, "record", { message = "write ?seconds=N" })
-        end
-        local stored, err = deps.meta:safe_set(KEY, seconds > 0 or nil, seconds)
-        if not stored then
-            return http.send_error(507, "memory", { message = err })
-        end
-        return http.send_json(200, "{}")
-    end
-end
+local _M = { PATH_BYTES = #PATH, KEY = KEY }
 
 --- @treturn function function(path, config_version), which responds and returns true if the request is for the health path
 function _M.new(deps)
