@@ -28,6 +28,8 @@ var withoutSample = map[string]string{
 	"/etc/headgate/kubeconfig": "Kubernetes defines its format",
 	"/run/headgate/tls/":       "the daemon writes it again from applied.json and includes.json",
 	"/tmp/headgate-acme.sh-*/": "it is deleted after each challenge",
+
+	"/var/lib/headgate/host-names.json": "it is new in 1.3",
 }
 
 func TestEveryDocumentedFileHasASample(t *testing.T) {
