@@ -274,8 +274,8 @@ func TestSomebodyHasTheVIP(t *testing.T) {
 
 	// It is a fault if this host holds the VIP while its VIP process is not running.
 	edge1.AddAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
-	assertLines(t, edge1.runDoctor(t, "vip"), "fail 10.9.0.100 is on eth0 of this host, and no VIP process runs here… -> headgate vip "+
-		"ip addr del 10.9.0.100/32 dev eth0")
+	assertLines(t, edge1.runDoctor(t, "vip"), "fail 10.9.0.100 is on eth0 of this host, and no VIP process runs here… -> "+
+		"headgate vip cleanup…ip addr del 10.9.0.100/32 dev eth0")
 }
 
 func TestVIPsThatCannotWork(t *testing.T) {
