@@ -174,6 +174,20 @@ func TestLateOrRestartedPeerIsJoined(t *testing.T) {
 	}
 }
 
+// A link that drops packets must not look like a host with another release.
+func TestSilentPeerIsUnreachable(t *testing.T) {
+	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	a := startHost(t, hostSpec{"a", NewSecret(), func(c *Config) { c.Peers = []string{silent.Addr().String()} }})
+	netns.Eventually(t, waitTimeout, "a reports the silent peer", func() bool { return a.hasCondition(Unreachable, "no response") })
+	if a.hasCondition(JoinFailed, "") {
+		t.Errorf("the peer counts as reachable:\n%s", a.log)
+	}
+}
+
 // Host a's attempt to join b can take seconds to fail. Meanwhile, b may join a by itself. Host a must then not report b as unreachable: it
 // never tries to join an existing member again, so nothing would ever clear that condition.
 func TestFailedJoinIsNotReportedIfPeerHasJoined(t *testing.T) {

@@ -101,6 +101,9 @@ func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 	case err != nil && isDialError(err):
 		g.conditions.record(Unreachable, peer, "no connection to the host: "+rootCause(err).Error())
 		return
+	case errors.Is(err, context.DeadlineExceeded):
+		g.conditions.record(Unreachable, peer, fmt.Sprintf("no response from the host within %s", controlTimeout))
+		return
 	case err != nil:
 		g.conditions.record(JoinFailed, peer, "the host does not speak headgate's protocol: "+err.Error())
 		return
