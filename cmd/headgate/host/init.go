@@ -420,7 +420,7 @@ func (f *setupFlags) writeFiles(w io.Writer, c config.Config, kubeconfig []byte)
 		}
 		printWritten(w, c.Kubeconfig, backup)
 	}
-	if len(c.VIP.All()) > 0 || c.InGroup() {
+	if needsGroupSecret(c) {
 		_, created, err := setup.LoadOrCreateSecret(c.Gossip.KeyFile)
 		if err != nil {
 			return err
@@ -439,6 +439,9 @@ func (f *setupFlags) writeFiles(w io.Writer, c config.Config, kubeconfig []byte)
 	}
 	return nil
 }
+
+// A host with a VIP gets a secret even while it is alone, so that others can join it.
+func needsGroupSecret(c config.Config) bool { return len(c.VIP.All()) > 0 || c.InGroup() }
 
 // printWritten ignores errors, because a lost message must not fail the command.
 func printWritten(w io.Writer, path, backup string) {
@@ -463,12 +466,10 @@ func printInitNextSteps(cmd *cobra.Command, c config.Config, file string) error 
 		addStep("write each host's public address into publish.hosts, so that Ingresses get them in their status")
 	}
 	addStep("check this host: headgate doctor --config %s", shell.Quote(file))
-	if len(c.VIP.All()) > 0 || c.InGroup() {
-		addStep("start it: systemctl enable --now headgate && systemctl restart headgate-vip")
-	} else {
+	if !needsGroupSecret(c) {
 		addStep("start it: systemctl enable --now headgate")
-	}
-	if len(c.VIP.All()) > 0 || c.InGroup() {
+	} else {
+		addStep("start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 		addStep("on each of the other hosts, run the line below")
 		secret, _, err := setup.LoadOrCreateSecret(c.Gossip.KeyFile)
 		if err != nil {
