@@ -1,6 +1,6 @@
-// Package publish tells the writer of the statuses about the hosts of the group, if each has an address of its own: which of them should
-// get clients (publish.hosts), and which ports of Services they cannot serve (loadBalancer.onHosts). It runs on every host, so that a new
-// holder of the Lease already knows.
+// Package publish reports the state of the group's hosts to the writer of the statuses, if each has an address of its own: which of them
+// should get clients (publish.hosts), and which ports of Services they cannot serve (loadBalancer.onHosts). It runs on every host, so that
+// a new holder of the Lease already knows.
 package publish
 
 import (

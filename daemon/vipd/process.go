@@ -315,7 +315,7 @@ func (p *Process) Run(ctx context.Context) error {
 	if p.members != nil {
 		p.members.gossip.HandleQueries(p.queryHandler(partsCtx))
 		parts = append(parts, p.members.tasks()...)
-		parts = append(parts, p.reportWithdrawal)
+		parts = append(parts, p.answerHealthPath)
 	}
 	shutdown.StartStage(partsCtx, g, stopSocket, parts...)
 	shutdown.StartStage(socketCtx, g, func() {}, p.serveSocket, p.metrics.run, p.runGovernor)

@@ -47,7 +47,7 @@ func luaReaders() map[string]string {
 
 		"cert":    "listener/certificate",
 		"sni":     "listener/certificate",
-		"setting": "route/responses route/withdrawal listener/certificate http/address_list",
+		"setting": "route/responses route/health_path listener/certificate http/address_list",
 	}
 }
 

@@ -55,31 +55,3 @@ func (g Group) Wants(h Host) bool {
 	}
 	return true
 }
-
-// drainNotice keeps two hosts that swap their drain from failing the check at the same time. Each learns of the other within a second.
-const drainNotice = 3 * time.Second
-
-// HealthCheck decides what this host answers to the health checks of DNS providers. The zero value is ready for use.
-type HealthCheck struct{ unfitSince time.Time }
-
-// Fails reports whether the check fails. That needs another host that is heard and fit, and so passes its own check.
-func (c *HealthCheck) Fails(now time.Time, s speaker.Status) bool {
-	group := GroupOf(s)
-	self := group[0]
-	// The proxy serves without the daemon, and an upgrade stops the daemon.
-	isOfDaemon := func(c grade.Cause) bool {
-		return c.Fact == grade.NoDaemon || c.Fact == grade.Starting || c.Fact == grade.DaemonLost
-	}
-	hasOwnFault := slices.ContainsFunc(s.Grade.Reasons, func(c grade.Cause) bool { return !isOfDaemon(c) })
-	if group.IsFit(self) || !slices.ContainsFunc(group, group.IsFit) || !self.Drained && !hasOwnFault {
-		c.unfitSince = time.Time{}
-		return false
-	}
-	if c.unfitSince.IsZero() {
-		c.unfitSince = now
-	}
-	if self.Drained {
-		return now.Sub(c.unfitSince) >= drainNotice
-	}
-	return now.Sub(c.unfitSince) >= SettleTime
-}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"headgate/vip/election"
 	"headgate/vip/fitness"
@@ -56,51 +55,6 @@ func TestWhichHostsGetClients(t *testing.T) {
 		}
 		if got := strings.Join(wanted, " "); got != want {
 			t.Errorf("%s: clients go to %q, want %q", states, got, want)
-		}
-	}
-}
-
-func failsAfter(d time.Duration, states ...string) bool {
-	var check fitness.HealthCheck
-	start := time.Unix(1e9, 0)
-	check.Fails(start, viewOf(states...))
-	return check.Fails(start.Add(d), viewOf(states...))
-}
-
-func TestTheHealthCheckWaitsAndIgnoresTheDaemon(t *testing.T) {
-	for _, c := range []struct {
-		own   string
-		after time.Duration
-		fails bool
-	}{
-		{"ok", time.Hour, false},
-		{"source", 9 * time.Second, false},
-		{"source", 10 * time.Second, true},
-		{"drained+ok", 3 * time.Second, true},
-		{"daemon-lost", time.Hour, false},
-		{"no-daemon", time.Hour, false},
-		{"starting", time.Hour, false},
-		{"drained+daemon-lost", 3 * time.Second, true},
-	} {
-		if got := failsAfter(c.after, c.own, "ok"); got != c.fails {
-			t.Errorf("%s for %v: the check fails: %t, want %t", c.own, c.after, got, c.fails)
-		}
-	}
-}
-
-func TestTheHealthCheckNeverFailsOnAllHosts(t *testing.T) {
-	var states []string
-	for _, state := range []string{"ok", "disk", "source", "daemon-lost", "network", "proxy"} {
-		states = append(states, state, "drained+"+state)
-	}
-	for _, a := range states {
-		if failsAfter(time.Hour, a, "dead") {
-			t.Errorf("%s: the check fails although no other host is heard", a)
-		}
-		for _, b := range states {
-			if failsAfter(time.Hour, a, b) && failsAfter(time.Hour, b, a) {
-				t.Errorf("%s and %s: the check fails on both hosts", a, b)
-			}
 		}
 	}
 }

@@ -5,6 +5,7 @@ local client_samples = require "headgate.telemetry.client_samples"
 local echo = require "headgate.control.echo"
 local group = require "headgate.control.group"
 local json = require "headgate.control.json"
+local health_path = require "headgate.control.health_path"
 local loaded_files = require "headgate.control.loaded_files"
 local outbox = require "headgate.telemetry.outbox"
 local plugin_code = require "headgate.filter.plugins.code"
@@ -14,7 +15,6 @@ local status_handlers = require "headgate.control.status"
 local traffic = require "headgate.telemetry.traffic"
 local upstream_handlers = require "headgate.control.upstreams"
 local whole_number = require "headgate.control.whole_number"
-local withdrawal = require "headgate.control.withdrawal"
 local respond = require "headgate.http.respond"
 
 local _M = {}
@@ -122,7 +122,7 @@ function _M.new(deps)
         ["POST /v1/plugin"] = post_plugin,
         ["GET /v1/stalls"] = get_stalls,
         ["PUT /v1/challenges"] = acme.handler(deps, http),
-        ["PUT /v1/withdrawn"] = withdrawal.handler(deps, http),
+        ["PUT /v1/health-path"] = health_path.handler(deps, http),
         ["GET /v1/resources"] = function() return send_json(200, deps.resources()) end,
         ["GET /v1/files"] = function() return send_json(200, loaded_files.report(deps.changed_authorities())) end,
         ["GET /v1/cluster"] = get_cluster,

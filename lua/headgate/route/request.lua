@@ -21,13 +21,13 @@ local delegation = require "headgate.route.protection.delegation"
 local forwarded_host = require "headgate.http.forwarded_host"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local health = require "headgate.route.health"
+local health_path = require "headgate.route.health_path"
 local is_plain_name = require("headgate.http.readings").is_plain_name
 local label = require("headgate.telemetry.series_label").label
 local login_hosts = require "headgate.route.protection.login_hosts"
 local previous_load = require "headgate.route.previous_load"
 local reasons = require "headgate.telemetry.reason"
 local string_view = require "headgate.ffi.span"
-local withdrawal = require "headgate.route.withdrawal"
 
 local gsub = string.gsub
 local lower = string.lower
@@ -35,7 +35,7 @@ local lower = string.lower
 local _M = {}
 
 local NO_RESPONSE = 444
-local HEALTH_PATH_BYTES = withdrawal.PATH_BYTES
+local HEALTH_PATH_BYTES = health_path.PATH_BYTES
 
 --- Case, a port and a final dot are ignored.
 local function same_host(hostname, host_header)
@@ -76,7 +76,7 @@ function _M.new(context, deps)
         note = context.explain and context.explain.note,
     })
 
-    local serve_health_path = withdrawal.new({
+    local serve_health_path = health_path.new({
         ngx = ngx, settings = deps.settings, meta = deps.meta, note = context.explain and context.explain.note,
     })
 

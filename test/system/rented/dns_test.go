@@ -136,6 +136,35 @@ func (l *lab) testLostTunnel(t *testing.T) {
 	}
 }
 
+// The server then hears neither the cluster nor its partner, while clients still reach it.
+func (l *lab) testLostWireGuard(t *testing.T) {
+	holder, follower := l.roles(t)
+	began := time.Now()
+	holder.blockWireGuard(t)
+	l.awaitWithdrawal(t, follower, began, faultBudget)
+	await(t, func() error { return l.expectHealth(t, holder, http.StatusServiceUnavailable) })
+	took := time.Since(began)
+	t.Logf("the health path of %s fails after at most %.1f s", holder.Name, took.Seconds())
+	if took > faultBudget {
+		t.Errorf("want at most %s", faultBudget)
+	}
+
+	follower.blockWireGuard(t)
+	await(t, func() error { return l.expectHealth(t, holder, http.StatusOK) })
+	hold(t, longerThanSettling, func() error {
+		return errors.Join(l.expectHealth(t, holder, http.StatusOK), l.expectHealth(t, follower, http.StatusOK))
+	})
+}
+
+func (s *server) blockWireGuard(t *testing.T) {
+	s.change(t, `nft -f - <<END
+table inet provider {
+	chain inbound { type filter hook input priority filter; udp dport 51820 drop; }
+	chain outbound { type filter hook postrouting priority filter; udp sport 51820 drop; }
+}
+END`, "nft delete table inet provider")
+}
+
 // The survivor's processes forget the dead host when they restart, and must not publish it again.
 func (l *lab) testDeath(t *testing.T) {
 	holder, follower := l.roles(t)
@@ -160,6 +189,9 @@ func (l *lab) testSplit(t *testing.T) {
 	l.awaitWithdrawal(t, holder, began, faultBudget)
 	product.Must(t, l.get(t, holder.public, "http://single.example.com/").Expect(http.StatusOK))
 	product.Must(t, l.expectHealth(t, follower, http.StatusOK))
+	if advice := holder.awaitOutput(t, "headgate doctor", "if it runs,"); strings.Contains(advice, "headgate version") {
+		t.Errorf("doctor blames the releases for a link that is down:\n%s", advice)
+	}
 }
 
 func (l *lab) testUnknownHostname(t *testing.T) {

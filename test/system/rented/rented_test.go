@@ -65,6 +65,7 @@ spec: {gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: 
 	run("a round trip of 600 ms", l.testLongRoundTrip)
 	run("drain", l.testDrain)
 	run("the holder loses its tunnel", l.testLostTunnel)
+	run("WireGuard is blocked", l.testLostWireGuard)
 	run("the holder dies", l.testDeath)
 	run("the link between the servers fails", l.testSplit)
 	run("an unknown hostname", l.testUnknownHostname)

@@ -1,10 +1,10 @@
 --- Answers /.headgate/health, on every hostname, for DNS providers that check the health of each edge host. The status is 503 while
--- the VIP process says that clients should use another host, and 200 otherwise.
+-- the VIP process says that clients should use another host, and 200 otherwise. The body is a fitness.Answer of the Go code.
 local reasons = require "headgate.telemetry.reason"
 local respond = require("headgate.http.respond").send
 
 local PATH = "/.headgate/health"
-local KEY = "withdrawn" -- in the dict `meta`. It expires, so that the check passes again if the VIP process has died.
+local KEY = "health_answer" -- in the dict `meta`. It expires, so that the check passes again if the VIP process has died.
 
 local _M = { PATH_BYTES = #PATH, KEY = KEY }
 
@@ -24,9 +24,10 @@ function _M.new(deps)
         end
         ngx.var.headgate_log = "0"
         ngx.header["Cache-Control"] = "no-store"
-        local status = deps.meta:get(KEY) and 503 or 200
+        local answer = deps.meta:get(KEY) or ""
+        local status = answer == "withdrawn" and 503 or 200
         reasons.set_if_error(ngx, status, "fixed-response") -- A 503 without a reason counts as a fault of the proxy.
-        respond(ngx, status, "", "text/plain")
+        respond(ngx, status, answer, "text/plain")
         return true
     end
 end
