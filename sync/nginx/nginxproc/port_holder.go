@@ -325,7 +325,7 @@ func parseListener(b []byte) (listeningSocket, bool) {
 	}
 	ip, ok := netip.AddrFromSlice(b[ipOffset : ipOffset+ipLength])
 	socket := listeningSocket{
-		address: netip.AddrPortFrom(ip, binary.BigEndian.Uint16(b[portOffset:])),
+		address: netip.AddrPortFrom(ip.Unmap(), binary.BigEndian.Uint16(b[portOffset:])), // An IPv6 socket can bind an IPv4 address.
 		uid:     binary.NativeEndian.Uint32(b[uidOffset:]),
 		inode:   binary.NativeEndian.Uint32(b[inodeOffset:]),
 	}

@@ -74,21 +74,54 @@ func (p *Proxy) InUse(addr netip.AddrPort) (reason string, heldByOtherUnit bool)
 	}
 	sockets, _ := listListeningSockets() // if the sockets cannot be listed, report no conflict
 	for _, s := range sockets {
-		if s.address.Addr().Unmap().IsLoopback() || !s.conflictsWith(listenAddress{AddrPort: addr}) {
+		if s.address.Addr().IsLoopback() || !s.conflictsWith(listenAddress{AddrPort: addr}) {
 			continue
 		}
 		if h := p.otherProgram(s); h != nil {
+			if !s.address.Addr().IsUnspecified() {
+				addr = s.address
+			}
 			return describeConflict(addr, *h)
 		}
 	}
 	return "", false
 }
 
+const streamUnit = "headgate-stream.service"
+
+// otherProgram returns nil if the socket may belong to nginx or to the stream process.
+func (p *Proxy) otherProgram(s listeningSocket) *Holder {
+	h := s.holder()
+	_, isVisible := inspectProcess(h.PID)
+	isInOwnUnit := h.Unit != "" && (h.Unit == p.cfg.Unit || h.Unit == streamUnit)
+	if !isVisible && !isInOwnUnit && !p.mayRunHiddenProxy(s.uid) {
+		// A socket of the kernel belongs to root and to no process, and its cgroup disappears when the command that created it ends.
+		if s.uid == 0 && h.Unit == "" {
+			h.Name = "the kernel (a tunnel or NFS, for example) or a process of root"
+		}
+		return &h
+	}
+	if p.isOwnNginx(h) || h.mayBeStreamProcess() {
+		return nil
+	}
+	return &h
+}
+
+// mayRunHiddenProxy excludes root, because only a daemon of root starts its proxies as root, and it then sees them.
+func (p *Proxy) mayRunHiddenProxy(uid uint32) bool {
+	if uid == 0 {
+		return false
+	}
+	var controlSocket unix.Stat_t
+	isProxyUserUnknown := unix.Stat(p.cfg.Sockets[0], &controlSocket) != nil
+	return isProxyUserUnknown || uid == controlSocket.Uid || int(uid) == os.Geteuid()
+}
+
 // mayBeStreamProcess does not check the program's name, which can change with an upgrade.
 func (h Holder) mayBeStreamProcess() bool {
 	// PID is 0 if the process is hidden from this user. If it runs in this process's own systemd unit, assume that it is the TCP proxy.
 	hiddenInOwnUnit := h.PID == 0 && h.Unit == unitOf(os.Getpid())
-	if hiddenInOwnUnit || h.Unit == "headgate-stream.service" {
+	if hiddenInOwnUnit || h.Unit == streamUnit {
 		return true
 	}
 	holderProcess, ok := inspectProcess(h.PID)

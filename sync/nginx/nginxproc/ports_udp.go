@@ -30,7 +30,6 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 	// Loopback sockets do not conflict, because loopback traffic is not forwarded.
 	byPort := map[uint16][]listeningSocket{}
 	for _, s := range sockets {
-		s.address = netip.AddrPortFrom(s.address.Addr().Unmap(), s.address.Port())
 		if !s.address.Addr().IsLoopback() {
 			byPort[s.address.Port()] = append(byPort[s.address.Port()], s)
 		}
@@ -50,7 +49,7 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 			// Finding a socket's process is expensive, so reuse the result of the previous call.
 			holder, cached := p.udpHolders[s.inode]
 			if !cached {
-				holder = p.otherUDPHolder(s)
+				holder = p.otherProgram(s)
 			}
 			holders[s.inode] = holder
 			if holder != nil {
@@ -60,22 +59,4 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 	}
 	p.udpHolders = holders
 	return found
-}
-
-// A tunnel such as WireGuard has its socket in the kernel. That socket belongs to root and to no process, and its cgroup disappears when
-// the command that created it ends. Other unknown holders count as nginx, but a hidden nginx does not run as root.
-func (p *Proxy) otherUDPHolder(s listeningSocket) *Holder {
-	if s.uid == 0 {
-		if h := s.holder(); h.PID == 0 && h.Unit == "" {
-			return &Holder{Name: "the kernel (a tunnel, for example) or a process of root"}
-		}
-	}
-	return p.otherProgram(s)
-}
-
-func (p *Proxy) otherProgram(s listeningSocket) *Holder {
-	if h := s.holder(); !p.isOwnNginx(h) && !h.mayBeStreamProcess() {
-		return &h
-	}
-	return nil
 }
