@@ -94,15 +94,19 @@ func (r *Reader) readOnce() (State, error) {
 		allTables := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
 		err := r.Netlink.RouteListFilteredIter(family, allTables, netlink.RT_FILTER_TABLE, func(route netlink.Route) bool {
 			realtime.Yield()
-			if route.Table == unix.RT_TABLE_MAIN || isUsedBeforeMain(route, earlierTables) {
+			if route.Table == unix.RT_TABLE_MAIN {
 				r.routeCount++
 				builder.addRoute(route)
+			} else if table := earlierTables[route.Table]; table != nil {
+				r.routeCount++
+				table.add(route)
 			}
 			return true
 		})
 		if err != nil {
 			return State{}, fmt.Errorf("list routes: %w", err)
 		}
+		builder.addEarlierRoutes(earlierTables)
 	}
 	// With systemd-resolved, /etc/resolv.conf lists only the local stub. The real servers are in the second file.
 	builder.Resolvers = remoteNameservers("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")

@@ -48,27 +48,56 @@ func describeRoute(r reach.ForeignRoute) string {
 
 // Tailscale puts its routes into table 52, where they hide more specific ones of the main table.
 func TestATableBeforeMainIsRead(t *testing.T) {
-	lan, host := netns.NewLAN(t), netns.New(t)
-	lan.Join(t, host, "eth0")
-	ip := exec.Command("ip", "-batch", "-")
-	ip.Stderr, ip.Stdin = t.Output(), strings.NewReader(`address add 10.50.0.2/24 dev eth0
-		rule add priority 5270 lookup 52
+	read := readAfter(t, `rule add priority 5270 lookup 52
 		route add 10.244.0.0/16 via 10.50.0.52 table 52
 		route add throw 10.7.0.0/16 table 52
 		route add 10.244.1.0/24 via 10.50.0.11
-		route add 10.8.0.0/16 via 10.50.0.53 table 53
-`)
-	var read reach.Host
+		route add 10.8.0.0/16 via 10.50.0.53 table 53`)
+	const want = "{10.244.0.0/16 10.50.0.52 eth0 10.50.0.2 boot 0 false} table 52"
+	if len(read.Routes) != 1 || describeRoute(read.Routes[0]) != want {
+		t.Errorf("got %v, want only %s", read.Routes, want)
+	}
+}
+
+// Where the kernel skips the earlier table, headgate's own routes work, and so must not count as hidden.
+func TestARouteWithAnExceptionIsNotRead(t *testing.T) {
+	for exception, want := range map[string]int{
+		"rule add priority 2500 to 10.244.0.0/16 lookup main":        0,
+		"rule add priority 2500 lookup main suppress_prefixlength 0": 0,
+		"rule add priority 2500 from 10.50.0.2 lookup main":          0,
+		"rule add priority 2500 to 10.244.0.0/16 goto 32766":         0,
+		"route add throw 10.244.0.0/16 table 52":                     0,
+		"rule add priority 2500 to 192.168.0.0/16 lookup main":       1,
+		"rule add priority 5210 fwmark 0x80000/0xff0000 lookup main": 1,
+		"rule add priority 6000 to 10.244.0.0/16 lookup main":        1,
+		"route add throw 0.0.0.0/1 table 52":                         1,
+	} {
+		t.Run(exception, func(t *testing.T) {
+			read := readAfter(t, "rule add priority 5270 lookup 52\nroute add 10.0.0.0/8 via 10.50.0.52 table 52\n"+exception)
+			if len(read.Routes) != want {
+				t.Errorf("got the routes %v, want %d", read.Routes, want)
+			}
+		})
+	}
+}
+
+// readAfter runs commands of ip on a new host that has 10.50.0.2/24.
+func readAfter(t *testing.T, commands string) (read reach.Host) {
+	t.Helper()
+	lan, host := netns.NewLAN(t), netns.New(t)
+	lan.Join(t, host, "eth0")
+	ip := exec.Command("ip", "-batch", "-")
+	ip.Stderr, ip.Stdin = t.Output(), strings.NewReader("address add 10.50.0.2/24 dev eth0\n"+commands+"\n")
 	err := host.Do(func() (err error) {
 		if err = ip.Run(); err == nil {
 			read, err = Read(nil)
 		}
 		return err
 	})
-	const want = "{10.244.0.0/16 10.50.0.52 eth0 10.50.0.2 boot 0 false} table 52"
-	if err != nil || len(read.Routes) != 1 || describeRoute(read.Routes[0]) != want {
-		t.Errorf("got %v and the error %v, want only %s", read.Routes, err, want)
+	if err != nil {
+		t.Fatal(err)
 	}
+	return read
 }
 
 // The Watcher must follow the addresses and routes of a network namespace. It must omit the virtual IPs (vips), and any network in which

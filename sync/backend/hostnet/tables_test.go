@@ -1,6 +1,7 @@
 package hostnet
 
 import (
+	"maps"
 	"slices"
 	"testing"
 
@@ -25,7 +26,7 @@ func TestOnlyTablesForAllPacketsComeBeforeMain(t *testing.T) {
 		rule(unix.RT_TABLE_MAIN, plain),
 		rule(unix.RT_TABLE_DEFAULT, plain),
 	}
-	if got := tablesBeforeMain(rules); !slices.Equal(got, []int{52}) {
+	if got := slices.Sorted(maps.Keys(tablesBeforeMain(rules))); !slices.Equal(got, []int{52}) {
 		t.Errorf("got the tables %v, want only 52", got)
 	}
 }
