@@ -16,6 +16,7 @@ type verdict struct {
 	known          bool          // at least one round was conclusive
 	contradictions int           // consecutive rounds that contradict Up
 	backoff        time.Duration // the last delay between rounds while the path is down
+	wasQuick       bool          // the last measured round trip was at most distantAbove
 }
 
 func succeeded(a reach.Attempt) bool { return a.Outcome.Answered() }
@@ -56,8 +57,10 @@ func (v *verdict) recordRound(attempts []reach.Attempt, c Config) time.Duration 
 // No LAN has a round trip of distantAbove. The gap to nearBelow keeps the verdict from flapping, because each change causes a push.
 const distantAbove, nearBelow = 10 * time.Millisecond, 5 * time.Millisecond
 
+// One slow round after a quick one changes nothing, because a busy node on a LAN has those too.
 func (v *verdict) recordRoundTrip(roundTrip time.Duration) {
 	if roundTrip > 0 {
-		v.IsDistant = roundTrip > distantAbove || v.IsDistant && roundTrip >= nearBelow
+		v.IsDistant = roundTrip > distantAbove && !v.wasQuick || v.IsDistant && roundTrip >= nearBelow
+		v.wasQuick = roundTrip <= distantAbove
 	}
 }
