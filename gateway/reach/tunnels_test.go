@@ -54,3 +54,21 @@ func TestATunnelThatDropsKeepsItsRoute(t *testing.T) {
 	w.drops = allTraffic
 	w.expectAdvice("keep the route")
 }
+
+// A router can offer the pod network to Tailscale without routing it. In the main table, headgate's more specific routes repair that.
+func TestAnEarlierTableHidesVXLAN(t *testing.T) {
+	offerPodNetwork := func(table int) *world {
+		w := behindARouter(t)
+		w.Host.Routes = []reach.ForeignRoute{
+			{To: cidr("10.244.0.0/16"), Via: ip("10.60.0.52"), Interface: "eth0", Source: ip("10.60.0.2"), Table: table},
+		}
+		return w
+	}
+	offerPodNetwork(0).expect(allRoutes, allPods)
+	w := offerPodNetwork(52)
+	w.expect("", allNodePorts)
+	w.expectWay("n1", reach.WayNodePort, "that table comes before the main one")
+	w.expectAdvice("10.244.0.0/16 via 10.60.0.52 table 52")
+	w.Host.Routes = nil
+	w.expect(allRoutes, allPods)
+}
