@@ -260,7 +260,7 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 		if isNew {
 			state.parsed = f.lastGoodStore.restore(path, f.origin(name))
 		}
-		f.postpone(name, state, now)
+		f.postpone(name, state, read, now)
 	default:
 		f.applyContent(name, state, read, now)
 		// File timestamps are coarse. If the file has only just changed, a second write could leave it with the same stamp.

@@ -80,6 +80,24 @@ func TestAFileThatStaysOpenAdmitsNobody(t *testing.T) {
 	}
 }
 
+// Without a lease, a change of only the mtime, as by `touch -cm`, looks like a write whose close never comes.
+func TestAWriterThatHasChangedNothingLocksNobodyOut(t *testing.T) {
+	env := newWatchedEnv(t, Config{}, writerByLease)
+	env.write("keys.yaml", keysManifest("ann: a"))
+	env.scan()
+	write, _ := env.openForWriting("keys.yaml")
+	write(keysManifest("ann: a"))
+	env.scan()
+	env.now = env.now.Add(2 * stuckWriterThreshold)
+	if !admitsByKey(env.scan()) {
+		t.Error("the keys admit nobody, although the file still has them")
+	}
+	write("---\n")
+	if admitsByKey(env.scan()) {
+		t.Error("the old keys still admit after the content has changed")
+	}
+}
+
 // An editor that saves by unlinking and renaming can remove a file between the listing of its folder and the attempt to open it.
 func TestAFileThatVanishesDuringAScanIsLeftToTheNextOne(t *testing.T) {
 	env := newTestEnv(t, Config{})

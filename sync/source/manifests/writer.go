@@ -1,6 +1,7 @@
 package manifests
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"slices"
@@ -69,7 +70,7 @@ func (f *folder) isBeingWritten(path string, state *file, read fileContent) bool
 
 func within(now, then time.Time, limit time.Duration) bool { return now.Sub(then).Abs() < limit }
 
-func (f *folder) postpone(name string, state *file, now time.Time) {
+func (f *folder) postpone(name string, state *file, read fileContent, now time.Time) {
 	if state.beingWrittenSince.IsZero() {
 		state.beingWrittenSince = now
 	}
@@ -90,7 +91,9 @@ func (f *folder) postpone(name string, state *file, now time.Time) {
 		// Also scan no later than the moment at which the writer must be reported as slow.
 		f.scheduleScan(max(debounceDelay, slowWriterThreshold-waited))
 	}
-	if waited >= stuckWriterThreshold {
+	// The same content has revoked nothing, and may have no writer: inotify reports a change of only the mtime as a write without a close.
+	hasSameContent := state.stamp != fileStamp{} && bytes.Equal(state.content, read.text)
+	if waited >= stuckWriterThreshold && !hasSameContent {
 		state.parsed = state.withUnknownContent(state.faults...)
 		state.stamp = fileStamp{} // Parse the finished file even if its content is the old one, so that it admits again.
 		state.writeWarning.Message += ", " + admitsNobody
