@@ -19,7 +19,7 @@ pcall(ffi.cdef, [[
 typedef struct {
     uint32_t last_number; /* of the latest request that was sent to the peer */
     uint8_t backlog;
-    uint8_t probation;    /* how many requests must still end well before the last error is forgotten */
+    uint8_t errors;       /* 1 if the last request failed, plus 2 * the requests for which the peer is still on probation */
     uint8_t lost_turns;   /* this field and the next belong to algorithm/adaptive.lua */
     uint8_t credit;
 } headgate_backlog_cell;
@@ -27,6 +27,8 @@ typedef struct {
 
 local CELLS = 2 ^ 19
 local MAX_BACKLOG = 255
+-- For this many requests, a peer's own error is remembered. One that fails 30 % of them has 16 successes in a row only 0.3 % of the time.
+local PROBATION = 16
 -- Request numbers wrap around at 2^31, so that they stay positive in the signed results of the bit library.
 local NUMBER_MASK = 0x7fffffff
 -- Old workers use the cells during a reload. If the struct or the hash changes, so must the "1".
@@ -70,8 +72,7 @@ function _M.open(deps)
     --- Remove the current request from its peer's backlog, with three quarters of those that it has overtaken. If all of those were
     -- removed, one quick request would make a pod that is full of long ones look idle. A failed request overtakes none, because a full
     -- pod refuses requests at once. This does nothing for a request without a ticket.
-    -- @tparam number probation for how many further requests a failure is remembered; 0 for a success
-    function self.complete_request(probation)
+    function self.complete_request(failed, is_own_error)
         local key = request_key()
         local ticket = tickets[key]
         if not ticket then
@@ -85,9 +86,10 @@ function _M.open(deps)
         local overtaken = cell.backlog - sent_later - 1
         local is_already_forgotten = overtaken < 0
         if not is_already_forgotten then
-            cell.backlog = sent_later + (probation > 0 and overtaken or rshift(overtaken, 2))
+            cell.backlog = sent_later + (failed and overtaken or rshift(overtaken, 2))
         end
-        cell.probation = max(cell.probation - 1, probation)
+        local probation = is_own_error and PROBATION or max(rshift(cell.errors, 1) - 1, 0)
+        cell.errors = 2 * probation + (failed and 1 or 0)
     end
 
     return self

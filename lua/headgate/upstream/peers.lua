@@ -39,9 +39,6 @@ local LOWEST_ERROR_STATUS, TOO_MANY_REQUESTS, LOWEST_SERVER_ERROR = 400, 429, 50
 local GRPC_OK = "0"
 -- UNKNOWN, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE and DATA_LOSS, which stand for 429 and 5xx.
 local GRPC_SERVER_ERRORS = { ["2"] = true, ["4"] = true, ["8"] = true, ["12"] = true, ["13"] = true, ["14"] = true, ["15"] = true }
--- A pod that fails 30 % of its requests has 16 successes in a row only 0.3 % of the time. A 404 or 401 is usually the client's error, and
--- is too common to be remembered for that long.
-local OWN_ERROR_PROBATION, CLIENT_ERROR_PROBATION = 16, 1
 
 local function noop() end
 local function single_worker() return 1 end
@@ -178,20 +175,17 @@ function _M:apply_events()
     end
 end
 
---- Return for how many further requests "adaptive" remembers this response as an error. A gRPC call fails with the HTTP status 200. Its own
--- status is a trailer, or a header if the response has no body.
-local function probation_after(runtime, status, get)
+--- A gRPC call fails with the HTTP status 200. Its own status is a trailer, or a header if the response has no body.
+-- @treturn boolean whether the response is an error
+-- @treturn boolean whether that is the peer's own. A 404 or 401 is usually the client's.
+local function classify_response(runtime, status, get)
     if status >= LOWEST_ERROR_STATUS or status == NO_HTTP then
-        local is_own_error = status >= LOWEST_SERVER_ERROR or status == TOO_MANY_REQUESTS or status == NO_HTTP
-        return is_own_error and OWN_ERROR_PROBATION or CLIENT_ERROR_PROBATION
+        return true, status >= LOWEST_SERVER_ERROR or status == TOO_MANY_REQUESTS or status == NO_HTTP
     elseif not runtime.serves_grpc then
-        return 0
+        return false, false
     end
     local grpc_status = get("upstream_trailer_grpc_status") or get("upstream_http_grpc_status") or GRPC_OK
-    if grpc_status == GRPC_OK then
-        return 0
-    end
-    return GRPC_SERVER_ERRORS[grpc_status] and OWN_ERROR_PROBATION or CLIENT_ERROR_PROBATION
+    return grpc_status ~= GRPC_OK, GRPC_SERVER_ERRORS[grpc_status] ~= nil
 end
 
 function _M:finished(id, status, get)
@@ -205,7 +199,7 @@ function _M:finished(id, status, get)
         return
     end
     if self.backlog then
-        self.backlog.complete_request(probation_after(runtime, status, get))
+        self.backlog.complete_request(classify_response(runtime, status, get))
     end
     if runtime.examines_all_requests or status >= runtime.min_examined_status or status == NO_HTTP then
         requests.finish(runtime, status, get)

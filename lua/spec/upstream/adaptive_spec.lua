@@ -160,6 +160,15 @@ describe("adaptive", function()
         end)
     end
 
+    it("still relieves a busy peer if all peers refuse a fifth of their requests", function()
+        local random, share = crowd.random(), 0
+        local function status() return random() < 0.2 and 429 or 200 end
+        for _ = 1, 3000 do
+            share = share + visits(1, { a = status(), b = status(), c = random() < 0.2 and 429 or HANGS }).c
+        end
+        assert.is_true(share < 500, share)
+    end)
+
     it("gives extra turns again once a peer has recovered, and right after a client's error", function()
         visits(3, { a = 500 })
         visits(3 * 16, {})
