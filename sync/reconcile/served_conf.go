@@ -9,10 +9,11 @@ import (
 // servedConf knows which parts of nginx.conf the routes in service need. A pass reloads first and pushes afterwards, so the old routes run
 // with the new nginx.conf in between. Until this daemon has pushed, the routes are those of its previous run, and stored describes them.
 type servedConf struct {
-	stored   storedConfig
-	profiles []model.Profile // nil before the first push
-	deps     profileDeps
-	saver    statefile.Saver
+	stored    storedConfig
+	hasPushed bool
+	profiles  []model.Profile
+	deps      profileDeps
+	saver     statefile.Saver
 }
 
 // profileDeps are the objects that profiles refer to: TLS identities for backends, and FastCGI settings.
@@ -33,12 +34,12 @@ func (c *servedConf) store(file string, stored storedConfig) {
 }
 
 func (c *servedConf) notePushedFor(config nginxconf.Config) {
-	c.profiles = config.ProfileList
+	c.hasPushed, c.profiles = true, config.ProfileList
 	c.deps = profileDeps{identities: config.Identities, fastcgi: config.FastCGI}
 }
 
 func (c *servedConf) profilesInUse() []model.Profile {
-	if c.profiles == nil {
+	if !c.hasPushed {
 		return c.stored.ProfileList
 	}
 	return c.profiles
@@ -47,7 +48,7 @@ func (c *servedConf) profilesInUse() []model.Profile {
 // withKeptParts adds the objects that the profiles in use refer to, and the optional features that the previous run's routes may need.
 func (c *servedConf) withKeptParts(layout nginxconf.Layout) nginxconf.Layout {
 	deps := c.deps
-	servesPreviousRun := c.profiles == nil
+	servesPreviousRun := !c.hasPushed
 	if servesPreviousRun {
 		deps = c.stored.profileDependencies()
 	}

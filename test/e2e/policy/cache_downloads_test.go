@@ -78,9 +78,7 @@ func (s *cacheSite) testFilesGoWithTheLastCache(t *testing.T) {
 			s.Remove(name)
 		}
 	}
-	// nginx.conf drops unused profiles only while a route has one, so this route needs a filter.
-	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(s.origin.address()),
-		cacheIngress("cors", "web", "", "enable-cors: 'true'"))
+	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(s.origin.address()), cacheIngress("plain", "web", ""))
 	s.Settle(t)
 	s.Configure(cacheSettings + "\nclientBodyTimeout: 47s")
 	product.Must(t, s.Command("reload").Run())
