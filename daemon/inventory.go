@@ -120,7 +120,8 @@ type Pods struct {
 
 func (srv *apiServer) listPods(ctx context.Context, in podsQuery) (Pods, error) {
 	result, _ := srv.syncer.latestResult()
-	service, pods, err := backends.Pods(ctx, srv.telemetry.endpointViews(), result, srv.syncer.loop.Status().Objects, in.Upstream)
+	passing, objects := srv.syncer.inputs.checker.Passing, srv.syncer.loop.Status().Objects
+	service, pods, err := backends.Pods(ctx, srv.telemetry.endpointViews(), passing, result, objects, in.Upstream)
 	if err != nil {
 		return Pods{}, api.Errorf(http.StatusNotFound, "%v", err)
 	}

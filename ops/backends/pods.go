@@ -49,7 +49,12 @@ type Pod struct {
 	Checked bool `json:"checked,omitempty"`
 	// Peer is the proxy's live view of the pod. It is omitted if the pod is not a peer, or if the proxy does not respond.
 	Peer *luapush.PeerView `json:"peer,omitempty"`
+
+	passesCheck bool
 }
+
+// Passing returns the addresses of an upstream's peers whose latest health check has succeeded.
+type Passing func(model.UpstreamID) map[string]bool
 
 func (p Pod) Text() string {
 	return strings.Join([]string{p.Address, p.Name, p.Node, string(p.State), p.Cluster}, " ")
@@ -98,7 +103,9 @@ func (u Upstream) severity() int {
 
 // Pods lists all pods of the named upstream with their states, failing pods first. If the name identifies no upstream, the error wraps
 // ErrUnknown.
-func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snapshot.Snapshot, name string) (Service, []Pod, error) {
+func Pods(
+	ctx context.Context, proxy Proxy, passing Passing, built *compose.Result, objects *snapshot.Snapshot, name string,
+) (Service, []Pod, error) {
 	id, err := resolveName(built.Model.Upstreams.Slice(), name)
 	if err != nil {
 		return Service{}, nil, err
@@ -129,12 +136,14 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 			service.Problems = append(service.Problems, assemble.ProblemsOf(built.Problems, "EndpointSlice", slice.Namespace, slice.Name)...)
 		}
 	}
+	passesCheck := passing(u.ID)
 	var pods []Pod
 	for _, cluster := range splitByCluster(u, objects) {
 		endpoints := cluster.endpoints(serviceKey)
 		peerPods := podsOfPeers(cluster.upstream, liveView, endpoints)
 		for _, pod := range slices.Concat(peerPods, nonPeerPods(built, cluster, endpoints)) {
-			pod.Cluster, pod.Verdict = cluster.name, judgePod(pod)
+			pod.Cluster, pod.passesCheck = cluster.name, passesCheck[pod.Address]
+			pod.Verdict = judgePod(pod)
 			pods = append(pods, pod)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/internal/health"
 	"headgate/internal/sorted"
 	"headgate/ops/backends"
 	"headgate/sync/nginx/luapush"
@@ -25,6 +26,8 @@ func (ejectingProxy) View(context.Context, string) (luapush.UpstreamPeers, error
 func (ejectingProxy) Overview(context.Context) (luapush.Overview, error) {
 	return luapush.Overview{}, errors.New("away")
 }
+
+func nonePassing(model.UpstreamID) map[string]bool { return nil }
 
 // The pods get the addresses 10.0.0.1 and up, and only the first three are endpoints of the upstream. The pod "failing" has the address
 // that ejectingProxy has ejected. "sick" fails its health check. "far" is ready, but the proxy does not connect to it. "starting" is not
@@ -44,7 +47,8 @@ func TestPodsHaveStateAndReason(t *testing.T) {
 		}
 	}
 	built := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(upstream)}, Backends: sorted.Of(backend)}
-	_, pods, err := backends.Pods(t.Context(), ejectingProxy{}, built, &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)}, "shop/web")
+	objects := &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)}
+	_, pods, err := backends.Pods(t.Context(), ejectingProxy{}, nonePassing, built, objects, "shop/web")
 	var got []string
 	for _, p := range pods {
 		got = append(got, p.Name+" "+string(p.State))
@@ -57,6 +61,19 @@ func TestPodsHaveStateAndReason(t *testing.T) {
 	want := []string{"sick down", "failing ejected", "far unused", "starting not ready", "well up"}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("%q, %v; want %q", got, err, want)
+	}
+}
+
+func TestAHealthCheckIsEvidenceOnlyOnceItHasSucceeded(t *testing.T) {
+	address := netip.MustParseAddrPort("10.0.0.1:80")
+	upstream := &model.Upstream{ID: "shop/web/80", Peers: []model.Peer{{Address: address}}, Check: &model.HealthCheck{}}
+	built := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(upstream)}}
+	for passes, want := range map[bool]health.Tone{false: health.Neutral, true: health.Good} {
+		passing := func(model.UpstreamID) map[string]bool { return map[string]bool{address.String(): passes} }
+		_, pods, err := backends.Pods(t.Context(), ejectingProxy{}, passing, built, nil, "shop/web")
+		if err != nil || pods[0].Verdict.Tone != want {
+			t.Errorf("the check passes: %v; got %+v, %v; want %s", passes, pods, err, want)
+		}
 	}
 }
 
@@ -89,7 +106,7 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 	}
 	s := withPod("", "old") // Blue is the home cluster, which supplies the routes. Its backends have an empty cluster name.
 	s.Clusters = []*snapshot.Cluster{{Name: "blue", Home: true}, {Name: "green", Objects: withPod("green", "new")}}
-	service, pods, err := backends.Pods(t.Context(), ejectingProxy{}, built, s, "shop/web")
+	service, pods, err := backends.Pods(t.Context(), ejectingProxy{}, nonePassing, built, s, "shop/web")
 	var got []string
 	for _, p := range pods {
 		got = append(got, p.Cluster+"/"+p.Name+" "+string(p.State))

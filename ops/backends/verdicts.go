@@ -95,7 +95,7 @@ func judgePod(p Pod) health.Verdict {
 	return health.Judge(evidence)
 }
 
-// The state Up only means that a pod gets requests. Without an answer or a health check, a dead pod looks the same.
+// The state Up only means that a pod gets requests. Without an answer or a passed health check, a dead pod looks the same.
 func evidenceOfPodInUse(p Pod) health.Evidence {
 	evidence := health.Evidence{Otherwise: string(Up)} // The connections of a TCP or UDP service are not counted.
 	var peer luapush.PeerView
@@ -114,7 +114,7 @@ func evidenceOfPodInUse(p Pod) health.Evidence {
 		evidence.Warning = failing
 	case peer.Failures > 0:
 		evidence.Warning = "its last request has failed"
-	case recent.IsAnswering || p.Checked:
+	case recent.IsAnswering || p.passesCheck:
 		evidence.Success = string(Up)
 	}
 	return evidence

@@ -65,8 +65,9 @@ type Checker struct {
 	delayedNamespaces atomic.Pointer[[]string]
 	stats             atomic.Pointer[Stats]
 
-	mu     sync.Mutex // guards wanted
-	wanted sorted.List[*compose.Check]
+	mu       sync.Mutex // guards the fields below
+	wanted   sorted.List[*compose.Check]
+	probesOf map[model.UpstreamID][]*probe // The slices are replaced, and never modified.
 }
 
 // Stats are the statistics of a Checker.
@@ -86,7 +87,7 @@ type Stats struct {
 func New(config Config) *Checker {
 	c := &Checker{
 		concurrency: config.Concurrency, log: config.Logger, runCheck: newCheckClient().check,
-		changed: make(chan struct{}, 1), wantedChanged: make(chan struct{}, 1),
+		changed: make(chan struct{}, 1), wantedChanged: make(chan struct{}, 1), probesOf: map[model.UpstreamID][]*probe{},
 	}
 	if config.Probe != nil {
 		c.runCheck = func(ctx context.Context, address netip.AddrPort, _ *policy) error {
@@ -122,6 +123,31 @@ func (c *Checker) Changed() <-chan struct{} { return c.changed }
 // Verdicts lists the peers that are down, sorted by upstream and address. All others are healthy or not checked yet. The same slice is
 // returned until a verdict changes, and the caller must not modify it.
 func (c *Checker) Verdicts() []snapshot.Verdict { return *c.publishedVerdicts.Load() }
+
+// Passing returns the addresses of an upstream's peers whose latest check has succeeded. Routing does not depend on them, so Changed
+// ignores them.
+func (c *Checker) Passing(id model.UpstreamID) map[string]bool {
+	c.mu.Lock()
+	probes := c.probesOf[id]
+	c.mu.Unlock()
+	passing := map[string]bool{}
+	for _, p := range probes {
+		if p.passes.Load() {
+			passing[p.address.String()] = true
+		}
+	}
+	return passing
+}
+
+func (c *Checker) publishProbes(id model.UpstreamID, probes []*probe) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(probes) == 0 {
+		delete(c.probesOf, id)
+	} else {
+		c.probesOf[id] = probes
+	}
+}
 
 func (c *Checker) Stats() Stats { return *c.stats.Load() }
 
@@ -340,6 +366,7 @@ func (sched *scheduler) applyWantedSpecs(ticker *time.Ticker) {
 	for _, id := range removed { // Remove upstreams last, so that a probe which moves to another upstream keeps its state.
 		old := sched.upstreams[id]
 		delete(sched.upstreams, id)
+		sched.publishProbes(id, nil)
 		sched.releaseProbes(id, old.probes)
 	}
 	sched.applied = wanted
@@ -374,6 +401,7 @@ func (sched *scheduler) applySpec(spec compose.Check) {
 	if next.policy != nil {
 		next.probes = sched.acquireProbes(spec, next.policy, old)
 	}
+	sched.publishProbes(spec.Upstream, next.probes)
 	if old != nil {
 		sched.releaseUnused(spec.Upstream, old.probes, next.probes)
 	}

@@ -165,6 +165,31 @@ func TestFallAndRise(t *testing.T) {
 }
 
 // Three failures in a row make an endpoint down. One success makes an unknown endpoint up, but an endpoint that is down needs two in a row.
+func TestAPeerPassesOnlyWhileItsLatestCheckHasSucceeded(t *testing.T) {
+	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
+		const id, peer = "shop/web/80", "10.0.0.1:80"
+		expectAfter := func(wait time.Duration, want bool, when string) {
+			t.Helper()
+			<-time.After(wait)
+			synctest.Wait()
+			if got := c.Passing(id)[peer]; got != want {
+				t.Errorf("%s: got %v, want %v", when, got, want)
+			}
+		}
+		const oneCheck = 11 * time.Second // At most two checks fit into this time, and only three make a peer down.
+		c.SetChecks(sorted.Of(upstreamCheck(id, tcpSettings(), peer)))
+		expectAfter(0, false, "before the first check")
+		expectAfter(oneCheck, true, "after a success")
+		fake.setResult(peer, errors.New("refused"))
+		expectAfter(oneCheck, false, "after a failure")
+		expectDownPeers(t, c, "")
+		fake.setResult(peer, nil)
+		expectAfter(oneCheck, true, "after another success")
+		c.SetChecks(sorted.List[*compose.Check]{})
+		expectAfter(0, false, "without a health check")
+	})
+}
+
 func TestOnlyConsecutiveResultsChangeTheState(t *testing.T) {
 	for _, c := range []struct {
 		results string // "." is a success, and "x" a failure

@@ -3,6 +3,7 @@ package healthcheck
 import (
 	"container/heap"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"headgate/gateway/model"
@@ -27,6 +28,9 @@ type probe struct {
 	state       state
 	streak      uint8 // consecutive results that contradict state
 	lastFailure error
+
+	// passes is set if the latest conclusive check has succeeded. It and address are the only fields that other goroutines read.
+	passes atomic.Bool
 }
 
 type state int
@@ -42,6 +46,7 @@ const (
 func (p *probe) recordResult(failure error) bool {
 	p.checkCount++
 	failing := failure != nil
+	p.passes.Store(!failing)
 	if failing {
 		p.lastFailure = failure
 	}
