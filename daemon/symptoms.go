@@ -60,7 +60,7 @@ func (rp *reporter) observeSymptoms(resources []admin.Resource) health.List {
 	if now.Sub(s.failingRoutesAt) >= failingRoutesInterval {
 		s.failingRoutesAt = now
 		meter := &rp.telemetry.traffic
-		rp.endObsoleteStreaks()
+		rp.dismissObsoleteStreaks()
 		recent := traffic.Traffic{Failing: meter.Failing(maxFailingRoutes), Failures: meter.Failures(), Streaks: meter.Streaks()}
 		s.failingRoutes = symptoms.FailingRoutes(recent, rp.whyClosed)
 		s.manyRetries = s.retryDetector.Observe(now, meter.Retries(symptoms.MinRetriedServices))
@@ -105,17 +105,18 @@ func (s *symptomState) dismissLosses(gracePeriod time.Duration) bool {
 	return s.lossDetector.Accept()
 }
 
-// endObsoleteStreaks ends none before the first build, because the outline of the stored state lacks the routes of unmatched requests.
-func (rp *reporter) endObsoleteStreaks() {
+// dismissObsoleteStreaks needs routes that have been built, because the outline of the stored state lacks those of unmatched requests. It
+// also needs a proxy that serves them, because a cause is not gone while the push that removes it fails.
+func (rp *reporter) dismissObsoleteStreaks() {
 	meter := &rp.telemetry.traffic
 	streaks := slices.Concat(meter.Streaks(), meter.Unanswered())
-	if len(streaks) == 0 {
+	if len(streaks) == 0 || !rp.syncer.loop.Status().Ready {
 		return
 	}
 	table, isBuilt := rp.routeTable()
 	for _, streak := range streaks {
 		if route := traffic.RouteOf(streak); isBuilt && !table.CanFail(route, streak.Reason) {
-			meter.EndStreak(route)
+			meter.DismissStreak(route, streak.Reason)
 		}
 	}
 }

@@ -120,11 +120,24 @@ func ClosingProblem(sorted []problem.Problem, route *model.Route) (_ admin.Probl
 	return suspects[0], true
 }
 
-// CanFail reports whether requests that are counted under key can still fail for a reason. They cannot once the route is deleted, or leads
-// to another Service. Nor can the pods fail them once the route responds itself, for example with a redirect.
+// CanFail reports whether the routes allow that a request which is counted under key fails for a reason. That needs a route with the key. A
+// reason that concerns the pods also needs a route that leads to them, and no-endpoints needs an empty Service.
 func (t Table) CanFail(key traffic.RouteKey, reason failure.Reason) bool {
 	needsPods := failure.Describe(reason).AboutBackend
-	return slices.ContainsFunc(t.routesOf(key), func(route *model.Route) bool { return !needsPods || !route.RespondsItself() })
+	return slices.ContainsFunc(t.routesOf(key), func(route *model.Route) bool {
+		return !needsPods || !route.RespondsItself() && (reason != failure.NoEndpoints || t.leadsToEmptyService(route, key))
+	})
+}
+
+// The requests of a canary are counted under a key of their own, so key decides which of the route's Services matter.
+func (t Table) leadsToEmptyService(route *model.Route, key traffic.RouteKey) bool {
+	host := &model.Host{Name: model.HostName(key.Host)}
+	for _, c := range canaries(route) {
+		if trafficKey(host, c.Source()) == key {
+			return t.countEndpoints(c.Upstream) == 0
+		}
+	}
+	return slices.ContainsFunc(route.Backends, func(b model.Backend) bool { return b.Weight > 0 && t.countEndpoints(b.Upstream) == 0 })
 }
 
 // routesOf returns the routes whose requests are counted under key.

@@ -114,6 +114,39 @@ func TestPodsCannotFailARouteThatOnlyRedirects(t *testing.T) {
 	}
 }
 
+func TestOnlyAnEmptyServiceCanFailForLackOfEndpoints(t *testing.T) {
+	const web, next = "a.test\nshop/web\nweb\n80", "a.test\nshop/next\nnext\n80"
+	split := func(weight uint32) func(*model.Route) {
+		return func(r *model.Route) { r.Backends = append(r.Backends, model.Backend{Upstream: "shop/empty/80", Weight: weight}) }
+	}
+	withCanary := func(upstream model.UpstreamID) func(*model.Route) {
+		c := canary.Canary{Upstream: upstream, From: [5]string{"Ingress", "shop", "next", "next", "80"}}
+		return func(r *model.Route) { r.Filters = []model.Filter{canary.Filter{List: []canary.Canary{c}}} }
+	}
+	for name, c := range map[string]struct {
+		label  string
+		change func(*model.Route)
+		want   bool
+	}{
+		"scaled up":                      {web, func(*model.Route) {}, false},
+		"scaled to zero":                 {web, func(r *model.Route) { r.Backends[0].Upstream = "shop/empty/80" }, true},
+		"one of two Services is empty":   {web, split(1), true},
+		"the empty Service gets nothing": {web, split(0), false},
+		"an empty canary":                {next, withCanary("shop/empty/80"), true},
+		"beside an empty canary":         {web, withCanary("shop/empty/80"), false},
+		"a canary that is scaled up":     {next, withCanary("shop/cart/80"), false},
+	} {
+		table, key := shopTable(), traffic.ParseLabel(c.label)
+		c.change(table.Model.Hosts[0].Routes[1])
+		if got := table.CanFail(key, failure.NoEndpoints); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+		if !table.CanFail(key, failure.ConnectionRefused) {
+			t.Errorf("%s: the pods cannot refuse connections", name)
+		}
+	}
+}
+
 func TestAURLOfAnIngressHostDoesNotFallToAWildcard(t *testing.T) {
 	table := shopTable()
 	table.Model.Hosts = append(table.Model.Hosts,

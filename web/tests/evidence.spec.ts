@@ -158,6 +158,33 @@ test("one host is green only after a success", async ({ page, gateway }) => {
   });
 });
 
+test("a site that is scaled up is neutral until a request or a probe succeeds", async ({ page, gateway }) => {
+  const scale = (ready: boolean[], annotations = {}) =>
+    gateway.write("manifests/sites.yaml", manifests([...site("works", [true]), ...site("scaled", ready, annotations)]));
+  scale([]);
+  await gateway.start();
+  await gateway.signIn(page);
+  await send(gateway, "scaled", 3);
+  await shows(gateway, "scaled", "RouteUnanswered critical");
+  scale([true]);
+  await shows(gateway, "scaled");
+  await expect(headline(page, "idle")).toBeVisible();
+
+  await test.step("if the pods go again, one failure lists it", async () => {
+    scale([]);
+    await eventually(async () => expect((await gateway.status()).counts.peers).toBe(1));
+    await send(gateway, "scaled", 1);
+    await shows(gateway, "scaled", "RouteUnanswered critical");
+  });
+
+  await test.step("a pod that has passed no health check is not green", async () => {
+    scale([true, false, false, true], { "headgate.io/health-check": "tcp", "headgate.io/health-check-fall": "100" });
+    await page.goto(`${gateway.url}#/services/pods?upstream=shop/scaled/80`);
+    await expect(row(page, "scaled-1").locator(".badge.good")).toHaveText("up");
+    await expect(row(page, "scaled-4").locator(".badge.idle")).toHaveText("no recent success");
+  });
+});
+
 test("every way to fail shows on the owner and the standby, with any traffic, and after a restart", async ({ page, gateway, second }) => {
   const ways = {
     empty: { ready: [], reason: "no-endpoints", alerts: true },

@@ -25,10 +25,12 @@ type run struct {
 	Count  uint64         `json:"count"`
 	Reason failure.Reason `json:"reason"` // of the last one
 	Last   time.Time      `json:"last"`
+	// IsDismissed hides the run until its next failure.
+	IsDismissed bool `json:"isDismissed,omitempty"`
 }
 
 func (r *run) extend(group failureGroup, at time.Time) {
-	*r = run{r.Count + uint64(group.Count), group.Reason, at}
+	*r = run{Count: r.Count + uint64(group.Count), Reason: group.Reason, Last: at}
 }
 
 type streak struct {
@@ -123,11 +125,18 @@ func (m *Meter) forgetOutcomesIfVIPsLeft(countVIPs func() (served, all int)) {
 	m.servedVIPs = served
 }
 
-// EndStreak is for a route that is gone or only redirects, and so gets no answer that could end its streak.
-func (m *Meter) EndStreak(route RouteKey) {
+// DismissStreak stops listing a route with a reason whose cause is gone. The counts stay, so the next failure lists the route again.
+// Otherwise a pod that is ready for a moment between its crashes would keep a quiet route below the thresholds.
+func (m *Meter) DismissStreak(route RouteKey, reason failure.Reason) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(m.streaks, func(label string, _ *streak) bool { return ParseLabel(label) == route })
+	for label, s := range m.streaks {
+		for _, r := range []*run{&s.Unanswered, &s.Faults} {
+			if r.Reason == reason && ParseLabel(label) == route {
+				r.IsDismissed = true
+			}
+		}
+	}
 }
 
 // Streaks lists the routes with five or more faults since their last answer. The counts of each summary cover its streak.
@@ -157,13 +166,18 @@ func (m *Meter) summarizeStreaks() []failure.Summary {
 }
 
 func (m *Meter) summarizeUnanswered() []failure.Summary {
-	return m.summarizeRuns(minUnanswered, func(s *streak) run { return s.Unanswered })
+	return m.summarizeRuns(minUnanswered, func(s *streak) run {
+		if s.Unanswered.IsDismissed { // The earlier faults may have had another cause.
+			return s.Faults
+		}
+		return s.Unanswered
+	})
 }
 
 // The caller holds m.mu.
 func (m *Meter) summarizeRuns(minCount uint64, runOf func(*streak) run) (list []failure.Summary) {
 	for label, s := range m.streaks {
-		if r := runOf(s); r.Count >= minCount && m.polledAt.Sub(r.Last) <= streakTime {
+		if r := runOf(s); r.Count >= minCount && !r.IsDismissed && m.polledAt.Sub(r.Last) <= streakTime {
 			summary := summaryOf(label, r.Reason, r.Last)
 			summary.Recent, summary.Failed, summary.Requests = r.Count, r.Count, r.Count
 			list = append(list, summary)

@@ -1,9 +1,12 @@
 package traffic
 
 import (
+	"fmt"
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"headgate/gateway/failure"
 )
 
 // servesOfTwoVIPs returns one poll for each count.
@@ -45,7 +48,9 @@ func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 		"a redirect elsewhere": {reason: "connection-refused", requests: 5, then: func(m *Meter, second int) {
 			m.Add(atSecond(second+2), slices.Concat(redirect.encode(second+2, "b.test"), encodeRecord(second+2, "a.test", 1, 0)))
 		}},
-		"the route is gone": {reason: "connection-refused", requests: 5, then: func(m *Meter, _ int) { m.EndStreak(ParseLabel(label)) }},
+		"the route is gone": {reason: "connection-refused", requests: 5, then: func(m *Meter, _ int) {
+			m.DismissStreak(ParseLabel(label), failure.ConnectionRefused)
+		}},
 		"nine minutes later": {reason: "connection-refused", requests: 5, want: true, then: func(m *Meter, second int) {
 			m.addFailures(atSecond(second+540), nil)
 		}},
@@ -57,7 +62,7 @@ func TestAQuietRouteWhoseRequestsAllFail(t *testing.T) {
 		"a VIP has arrived":        {reason: "connection-refused", requests: 5, want: true, then: servesOfTwoVIPs(1, 2)},
 		"a VIP has left between two streaks": {reason: "connection-refused", requests: 5, want: true, then: func(m *Meter, second int) {
 			servesOfTwoVIPs(2)(m, second)
-			m.EndStreak(ParseLabel(label))
+			clear(m.streaks)
 			servesOfTwoVIPs(1)(m, second)
 			m.addFailures(atSecond(second+2), reportedFailures(atSecond(second+2), label, "connection-refused", 5))
 			servesOfTwoVIPs(1)(m, second)
@@ -129,6 +134,33 @@ func TestTheLatestOutcomeDecides(t *testing.T) {
 			t.Errorf("%s: the answer has not expired", reason)
 		}
 	}
+}
+
+// A pod that crashes again and again is ready for a moment each time, which must not reset the counts.
+func TestPodsThatComeAndGoKeepTheirStreak(t *testing.T) {
+	var m Meter
+	expect := func(when, wantShown, wantAlert string) {
+		t.Helper()
+		describe := func(list []failure.Summary) (text string) {
+			for _, s := range list {
+				text += fmt.Sprint(s.Failed, " ", s.Reason)
+			}
+			return text
+		}
+		if shown, alert := describe(m.Unanswered()), describe(m.Streaks()); shown != wantShown || alert != wantAlert {
+			t.Errorf("%s: %q is shown, and %q alerts; want %q and %q", when, shown, alert, wantShown, wantAlert)
+		}
+	}
+	route := ParseLabel(string(AppendLabel(nil, "a.test", shop)))
+	poll(&m, 0, "no-endpoints", 3, 0)
+	m.DismissStreak(route, failure.NoEndpoints)
+	expect("the pods are back", "", "")
+	poll(&m, 10, "no-endpoints", 1, 0)
+	expect("the pods are gone again", "4 no-endpoints", "")
+	poll(&m, 20, "connection-refused", 5, 0)
+	poll(&m, 30, "no-endpoints", 1, 0)
+	m.DismissStreak(route, failure.NoEndpoints)
+	expect("pods that have refused connections are back", "5 connection-refused", "5 connection-refused")
 }
 
 func TestOnlyAnOutageEndsWithItsFirstAnswer(t *testing.T) {
