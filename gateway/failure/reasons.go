@@ -221,7 +221,7 @@ func backendReasons() []Description {
 		{
 			Reason: ClientGaveUp, Class: Refusal, Statuses: "499", AboutBackend: true,
 			Explanation: "the client left after waiting in a queue, or more than a second for the pods to respond",
-			Advice:      seeClients + "Find out why the application is slow, or raise the client's timeout.",
+			Advice:      "Unless these are long polls, check for slow pods and load (`headgate top --clients`), or raise the client's timeout.",
 		},
 		{
 			Reason: "invalid-response", Class: Fault, Statuses: "502", AboutBackend: true,

@@ -2,11 +2,22 @@ package symptoms
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"headgate/gateway/failure"
 	"headgate/sync/telemetry/traffic"
 )
+
+// The proxy cannot distinguish a long poll that has nothing to send from a pod that hangs.
+func TestALongPollIsListedWithoutBlamingItsPods(t *testing.T) {
+	gaveUp := []failure.Summary{{Host: "a.test", Object: "shop/a", Service: "web", Reason: failure.ClientGaveUp, Failed: 3, Requests: 3}}
+	failure.Rank(gaveUp)
+	shown := ShownConditions(nil, traffic.Traffic{Unanswered: gaveUp}, nil)
+	if len(shown) != 1 || !strings.Contains(shown[0].Message, "long poll") || strings.Contains(shown[0].Message, "is slow") {
+		t.Errorf("got %q", shown.Messages())
+	}
+}
 
 func TestRefusalsAreNoEvidenceEitherWay(t *testing.T) {
 	neverClosed := func(traffic.RouteKey) (why, problemID string) { return "", "" }
