@@ -87,7 +87,7 @@ func (v TopView) limitRows(n int) int {
 
 func (v TopView) printAttentionItems(w io.Writer, o overview.Overview) {
 	if len(o.Attention) == 0 {
-		fmt.Fprintln(w, cmp.Or(o.Verdict.Text, "No issue is known")+".") // A daemon of release 1.2 sends no verdict.
+		fmt.Fprintln(w, o.Verdict.Text+".")
 	}
 	shown := v.limitRows(len(o.Attention))
 	for _, a := range o.Attention[:shown] {
