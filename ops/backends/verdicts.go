@@ -28,7 +28,7 @@ func AddShares(peers []luapush.PeerView, samples map[string]traffic.Samples) {
 		if s := samples[peer.Address]; s.Tries > 0 {
 			peers[i].Recent = &luapush.PeerTraffic{
 				ShareOfRequests: fraction(s.Tries, tries), ShareOfErrors: fraction(s.Errors, errors), ErrorRate: fraction(s.Errors, s.Tries),
-				IsAnswering: s.Answers > 0 && s.LastAnswer >= s.LastError,
+				IsAnswering: s.IsAnswering(),
 			}
 		}
 	}

@@ -39,6 +39,9 @@ func (s Samples) plus(other Samples) Samples {
 	}
 }
 
+// IsAnswering reports whether the samples have an answer, and no later error. The order within a second is unknown, so an answer wins.
+func (s Samples) IsAnswering() bool { return s.Answers > 0 && s.LastAnswer >= s.LastError }
+
 // LatencyMs returns the mean time until the response headers, or nil without a response.
 func (s Samples) LatencyMs() *float64 {
 	if s.timed == 0 {
@@ -124,7 +127,7 @@ func (m *Meter) Samples(upstream model.UpstreamID) map[string]Samples {
 	return sums
 }
 
-// AnsweringUpstreams returns the upstreams that have an answer in their samples, and no later error.
+// AnsweringUpstreams applies Samples.IsAnswering to the sum of each upstream's endpoints.
 func (m *Meter) AnsweringUpstreams() map[model.UpstreamID]bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -138,7 +141,7 @@ func (m *Meter) AnsweringUpstreams() map[model.UpstreamID]bool {
 	}
 	answering := map[model.UpstreamID]bool{}
 	for upstream, total := range totals {
-		if total.Answers > 0 && total.LastAnswer >= total.LastError {
+		if total.IsAnswering() {
 			answering[upstream] = true
 		}
 	}

@@ -7,6 +7,19 @@ import (
 	"time"
 )
 
+func TestAnErrorAfterTheLastAnswerEndsAnswering(t *testing.T) {
+	for samples, want := range map[Samples]bool{
+		{Tries: 1}:                  false,
+		{Answers: 1, LastAnswer: 5}: true,
+		{Answers: 1, LastAnswer: 5, Errors: 1, LastError: 5}: true,
+		{Answers: 9, LastAnswer: 5, Errors: 1, LastError: 6}: false,
+	} {
+		if got := samples.IsAnswering(); got != want {
+			t.Errorf("%+v: got %v, want %v", samples, got, want)
+		}
+	}
+}
+
 func TestUpstreamReportsAreSummedAndExpire(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	line := func(at time.Time, seconds float64) string {
