@@ -56,24 +56,27 @@ func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.C
 	var groupTraffic *traffic.GroupTraffic
 	var fetching sync.WaitGroup
 	if c := rp.env.active.Load().config; c.InGroup() && !rp.env.isTemporary {
-		fetching.Go(func() {
-			const allHosts = ""
-			// The error is ignored, because only a query for one particular host can fail.
-			groupTraffic, _ = rp.components.statistics.Traffic.Traffic(ctx, maxFailingRoutes, allHosts)
-		})
+		fetching.Go(func() { groupTraffic = rp.components.statistics.Traffic.Traffic(ctx, maxFailingRoutes) })
 	}
 	s := localStatus(ctx)
 	fetching.Wait()
-	if groupTraffic != nil {
-		s.FailedRequests = groupTraffic.Failures
-		s.Conditions = symptoms.ShownConditions(s.Conditions, groupTraffic.Traffic, rp.whyClosed)
-	} else {
-		local := traffic.Traffic{Failures: rp.telemetry.traffic.Failures(), Unanswered: rp.telemetry.traffic.Unanswered()}
-		s.FailedRequests = local.Failures[:min(len(local.Failures), maxFailingRoutes)]
-		s.Conditions = symptoms.WithUnansweredRoutes(s.Conditions, local, rp.whyClosed)
-	}
+	s = rp.withShownConditions(s, groupTraffic)
 	s.IgnoredIngresses = rp.ignoredIngresses()
 	s.Unserved = rp.unservedLines()
+	return s
+}
+
+// withShownConditions adds the failed requests, and the conditions that only the status and the overview show. wholeGroup is nil on a
+// single host, whose RouteFailing is not derived again, so that it stays in step with the metrics.
+func (rp *reporter) withShownConditions(s admin.Status, wholeGroup *traffic.GroupTraffic) admin.Status {
+	if wholeGroup != nil {
+		s.FailedRequests = wholeGroup.Failures
+		s.Conditions = symptoms.ShownConditions(s.Conditions, wholeGroup.Traffic, rp.whyClosed)
+		return s
+	}
+	local := traffic.Traffic{Failures: rp.telemetry.traffic.Failures(), Unanswered: rp.telemetry.traffic.Unanswered()}
+	s.FailedRequests = local.Failures[:min(len(local.Failures), maxFailingRoutes)]
+	s.Conditions = symptoms.WithUnansweredRoutes(s.Conditions, local, rp.whyClosed)
 	return s
 }
 

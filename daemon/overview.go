@@ -54,14 +54,10 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 	var reports map[string]health.HostReport
 	fetching.Go(func() { reports = srv.components.statistics.Reports.OfOthers(ctx) })
 	fetching.Go(func() { queues = srv.components.statistics.Queues.Longest(ctx, q.Host) })
-	groupTraffic, err := srv.components.statistics.Traffic.Traffic(ctx, routeCount, q.Host)
+	wholeGroup, groupTraffic, err := srv.components.statistics.Traffic.TrafficAndPart(ctx, routeCount, q.Host)
 	fetching.Wait()
 	if err != nil {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "host: %v", err)
-	}
-	wholeGroup := groupTraffic
-	if q.Host != "" {
-		wholeGroup, _ = srv.components.statistics.Traffic.Traffic(ctx, routeCount, "") // Only a query for one host can fail.
 	}
 	group := srv.plane.groupStatus(ctx)
 	var openConnections *int
@@ -70,16 +66,16 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 			openConnections = &counts.Open
 		}
 	}
+	status := srv.reporter.withShownConditions(srv.reporter.status(ctx), wholeGroup)
 	return overview.Of(overview.Facts{
-		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: group, OpenConnections: openConnections,
-		Traffic:         srv.telemetry.traffic.Traffic(routeCount), // of this host only
-		GroupTraffic:    groupTraffic,
-		WholeGroup:      wholeGroup,
-		Reports:         reports,
-		Queues:          queues,
-		RejectionReason: srv.reporter.whyClosed,
-		Upstreams:       srv.syncer.upstreams(),
-		Leases:          srv.syncer.leases(),
+		Host: srv.env.hostName(), Status: status, Group: group, OpenConnections: openConnections,
+		Traffic:      srv.telemetry.traffic.Traffic(routeCount), // of this host only
+		GroupTraffic: groupTraffic,
+		WholeGroup:   wholeGroup,
+		Reports:      reports,
+		Queues:       queues,
+		Upstreams:    srv.syncer.upstreams(),
+		Leases:       srv.syncer.leases(),
 	}), nil
 }
 

@@ -10,7 +10,6 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/internal/health"
-	"headgate/ops/symptoms"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/speaker"
 )
@@ -23,7 +22,8 @@ const (
 // Facts is the input from which Of builds the Overview for the dashboard and `headgate top`.
 type Facts struct {
 	// Host is the name of this host. It is used if the VIP process reports no name.
-	Host    string
+	Host string
+	// Status has the conditions that `headgate status` shows, including those about the routes of other hosts.
 	Status  admin.Status
 	Group   Group
 	Traffic traffic.Traffic
@@ -38,8 +38,6 @@ type Facts struct {
 	Queues  []traffic.Queue
 	// OpenConnections is set while this host is drained, if they can be counted.
 	OpenConnections *int
-	// RejectionReason returns the reason why the gateway itself rejects requests on a route, or "" if it does not.
-	RejectionReason symptoms.WhyClosed
 }
 
 // Group is the state of the hosts that share virtual IP addresses (VIPs), as reported by this host's VIP process. It is empty on a
@@ -73,7 +71,7 @@ func Of(f Facts) Overview {
 	}
 	fillUsedBy(result.VIPs, f.Leases)
 	result.Services, result.Pods = f.countBackends()
-	conditions := symptoms.ShownConditions(status.AllConditions(), f.siteTraffic(), f.RejectionReason)
+	conditions := status.AllConditions()
 	result.Attention, result.MoreAttention = listAttentionItems(f, conditions)
 	result.Verdict = judgeSite(result, f)
 	result.Hosts = f.describeHosts(result.Host, conditions)

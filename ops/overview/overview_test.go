@@ -15,6 +15,7 @@ import (
 	"headgate/api/admin"
 	"headgate/gateway/bgpconfig"
 	"headgate/internal/health"
+	"headgate/ops/symptoms"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/speaker"
 )
@@ -26,8 +27,7 @@ var (
 
 func healthyFacts() Facts {
 	return Facts{
-		Host:            "edge-1",
-		RejectionReason: func(traffic.RouteKey) (why, problemID string) { return "", "" },
+		Host: "edge-1",
 		Status: admin.Status{
 			Time: now, Ready: true, Source: admin.Source{Kind: "cluster", Synced: true, Healthy: true}, Proxy: admin.Proxy{Reachable: true},
 		},
@@ -62,6 +62,8 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 	facts.Traffic = traffic.Traffic{
 		Now: figures, Busiest: routes, Failing: routes, Hour: traffic.Series{Rate: []*float64{nil, new(0.0), new(60.0), new(120.0)}},
 	}
+	neverClosed := func(traffic.RouteKey) (why, problemID string) { return "", "" }
+	facts.Status.Conditions = symptoms.ShownConditions(facts.Status.Conditions, facts.Traffic, neverClosed)
 	got, err := json.MarshalIndent(Of(facts), "", "  ")
 	got = append(got, '\n')
 	const file = "testdata/troubled.json"
@@ -126,9 +128,9 @@ func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
 	facts.Traffic.Failing = []traffic.RouteFigures{{
 		RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: traffic.Figures{Requests: 100, ErrorShare: 1},
 	}}
-	facts.RejectionReason = func(traffic.RouteKey) (why, problemID string) {
+	facts.Status.Conditions = symptoms.FailingRoutes(facts.Traffic, func(traffic.RouteKey) (why, problemID string) {
 		return "/cart fails closed: its allow-list is invalid", ""
-	}
+	})
 	want := []Attention{{
 		Severity: Critical, Topic: "route", Subject: "shop.test", Remedy: "headgate routes", Code: health.RouteFailing, Cause: "RouteFailing",
 		Sentence: "100% of the requests for shop.test to Ingress shop/web end with a status of 500 or above, and /cart fails closed: " +

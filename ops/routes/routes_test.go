@@ -117,7 +117,9 @@ func TestPodsCannotFailARouteThatOnlyRedirects(t *testing.T) {
 func TestOnlyAnEmptyServiceCanFailForLackOfEndpoints(t *testing.T) {
 	const web, next = "a.test\nshop/web\nweb\n80", "a.test\nshop/next\nnext\n80"
 	split := func(weight uint32) func(*model.Route) {
-		return func(r *model.Route) { r.Backends = append(r.Backends, model.Backend{Upstream: "shop/empty/80", Weight: weight}) }
+		return func(r *model.Route) {
+			r.Backends = append(r.Backends, model.Backend{Upstream: "shop/empty/80", Weight: weight})
+		}
 	}
 	withCanary := func(upstream model.UpstreamID) func(*model.Route) {
 		c := canary.Canary{Upstream: upstream, From: [5]string{"Ingress", "shop", "next", "next", "80"}}

@@ -59,10 +59,9 @@ func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
 		m.Add(now, nil)
 	}
 	g := &Group{Meter: &standby, Host: "standby", Channel: fakeChannel{"first": &first, "second": &second, "old": nil}, DownHosts: noneDown}
-	const maxRoutes, allHosts = 10, ""
-	all, err := g.Traffic(t.Context(), maxRoutes, allHosts)
-	if err != nil || len(all.Failures) == 0 {
-		t.Fatalf("got %+v, %v", all, err)
+	all := g.Traffic(t.Context(), 10)
+	if len(all.Failures) == 0 {
+		t.Fatalf("got %+v", all)
 	}
 	if got := all.Failures[0]; got.Reason != "no-endpoints" || got.Failed != 20 || got.Advice == "" {
 		t.Errorf("the first failure is %+v, want no-endpoints with advice and 10 failures from each of two hosts", got)

@@ -267,34 +267,42 @@ func (g *Group) refresh(ctx context.Context, routeLimit int) {
 	g.lastRouteLimit = routeLimit
 }
 
-// Traffic returns the figures of the whole group, or of one host if onlyHost is set. Each list has at most top routes. The result is
-// nil if no other host is known. An unknown onlyHost gives an error that wraps ErrUnknownHost.
-func (g *Group) Traffic(ctx context.Context, top int, onlyHost string) (*GroupTraffic, error) {
+// Traffic returns the figures of the whole group. Each list has at most top routes. The result is nil if no other host is known.
+func (g *Group) Traffic(ctx context.Context, top int) *GroupTraffic {
+	whole, _, _ := g.TrafficAndPart(ctx, top, "") // Only a host's name can be wrong.
+	return whole
+}
+
+// TrafficAndPart is like Traffic, and also returns the part of one host, from the same moment. Without a host, part is whole. An unknown
+// host gives an error that wraps ErrUnknownHost.
+func (g *Group) TrafficAndPart(ctx context.Context, top int, host string) (whole, part *GroupTraffic, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.refresh(ctx, top+spareRoutes)
 	names := append([]string{g.Host}, slices.Sorted(maps.Keys(g.others))...)
-	if onlyHost != "" && !slices.Contains(names, onlyHost) {
-		return nil, fmt.Errorf("%w: %q; write one of %v", ErrUnknownHost, onlyHost, names)
+	if host != "" && !slices.Contains(names, host) {
+		return nil, nil, fmt.Errorf("%w: %q; write one of %v", ErrUnknownHost, host, names)
 	}
 	if len(g.others) == 0 {
-		return nil, nil
+		return nil, nil, nil
 	}
 	localStats := new(hostStats)
 	localStats.update(top+spareRoutes, func(request statsRequest) (group.Message[statsHeader], error) {
 		return g.Meter.statsResponse(request), nil
 	})
-	t := &GroupTraffic{Only: onlyHost}
-	var selectedHosts []*hostStats
+	whole = new(GroupTraffic)
+	var all []*hostStats
 	for _, name := range names {
 		s := cmp.Or(g.others[name], localStats) // only this host is missing from the map
-		t.Hosts = append(t.Hosts, HostTraffic{Name: name, Now: s.Window.figures(s.Seconds), Unavailable: s.Unavailable})
-		if onlyHost == "" || onlyHost == name {
-			selectedHosts = append(selectedHosts, s)
-		}
+		whole.Hosts = append(whole.Hosts, HostTraffic{Name: name, Now: s.Window.figures(s.Seconds), Unavailable: s.Unavailable})
+		all = append(all, s)
 	}
-	t.Traffic = mergeHostStats(selectedHosts, top)
-	return t, nil
+	whole.Traffic = mergeHostStats(all, top)
+	if host == "" {
+		return whole, whole, nil
+	}
+	selected := []*hostStats{cmp.Or(g.others[host], localStats)}
+	return whole, &GroupTraffic{Traffic: mergeHostStats(selected, top), Only: host, Hosts: whole.Hosts}, nil
 }
 
 // total sums the counts of several hosts. It sums their request rates separately, because the hosts have measured over periods of

@@ -53,7 +53,7 @@ func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 		g := &Group{Meter: &meterA, Host: "a", Channel: others, DownHosts: noneDown}
 		near := func(got, want float64) bool { return got > want*0.96 && got < want*1.04 }
 
-		all, _ := g.Traffic(t.Context(), 10, "")
+		all := g.Traffic(t.Context(), 10)
 		if !near(all.Now.Rate, 200) || all.Now.ErrorShare != 0.25 {
 			t.Errorf("got %+v, want 200 requests per second, of which a quarter fail", all.Now)
 		}
@@ -66,17 +66,21 @@ func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 		if all.Failing[0].Host != "b.test" {
 			t.Errorf("the failing route is %+v, want b.test", all.Failing[0])
 		}
-		if onlyB, _ := g.Traffic(t.Context(), 10, "b"); onlyB.Now != meterB.Traffic(1).Now || len(onlyB.Hosts) != 2 {
+		whole, onlyB, _ := g.TrafficAndPart(t.Context(), 10, "b")
+		if whole.Now != all.Now || whole.Only != "" || onlyB.Only != "b" {
+			t.Errorf("want the whole group beside host b: %+v and %+v", whole, onlyB)
+		}
+		if onlyB.Now != meterB.Traffic(1).Now || len(onlyB.Hosts) != 2 {
 			t.Errorf("want the figures of host b, and a list of both hosts: %+v", onlyB)
 		}
-		if _, err := g.Traffic(t.Context(), 10, "c"); !errors.Is(err, ErrUnknownHost) {
+		if _, _, err := g.TrafficAndPart(t.Context(), 10, "c"); !errors.Is(err, ErrUnknownHost) {
 			t.Errorf("an unknown host: %v", err)
 		}
 
 		// After host b has left, its traffic is missing from the current figures, but stays in the history.
 		delete(others, "b")
 		<-time.After(readInterval) // After this time, the Group asks the other hosts again.
-		all, _ = g.Traffic(t.Context(), 10, "")
+		all = g.Traffic(t.Context(), 10)
 		if !near(all.Now.Rate, 100) || len(all.Failing) > 0 {
 			t.Errorf("after b has left, want only the traffic of a: %+v", all)
 		}
@@ -86,7 +90,7 @@ func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 
 		others["old"] = nil
 		<-time.After(readInterval)
-		all, _ = g.Traffic(t.Context(), 10, "")
+		all = g.Traffic(t.Context(), 10)
 		if oldHost := all.Hosts[2]; oldHost.Unavailable == "" || all.Unavailable != "" {
 			t.Errorf("want the old host to be unavailable, but not the group: %+v", all)
 		}
@@ -114,11 +118,11 @@ func TestAFailoverShowsNoOutage(t *testing.T) {
 					serving.Add(atSecond(s), encodeRecord(s, "a.test", 100, 0))
 					idle.Add(atSecond(s), nil)
 					if s == lookAt && c.lookedBefore {
-						_, _ = g.Traffic(t.Context(), 10, "")
+						g.Traffic(t.Context(), 10)
 					}
 				}
 				expectRates := func(gapFrom, gapTo int) {
-					all, _ := g.Traffic(t.Context(), 10, "")
+					all := g.Traffic(t.Context(), 10)
 					for s := 15; s < end; s += stepSeconds {
 						rate := all.Hour.Rate[int(atSecond(s).Sub(all.Hour.Start).Seconds())/stepSeconds]
 						if wantGap := s >= gapFrom && s <= gapTo; wantGap != (rate == nil) || rate != nil && *rate != 100 {
@@ -156,7 +160,7 @@ func TestPercentilesOfLongRequestsReachOtherHosts(t *testing.T) {
 		}
 		<-time.After(time.Until(atSecond(25)))
 		g := &Group{Meter: &idle, Host: "idle", Channel: fakeChannel{"busy": &busy}, DownHosts: noneDown}
-		all, _ := g.Traffic(t.Context(), 10, "")
+		all := g.Traffic(t.Context(), 10)
 		// Of 100 requests, 20 took up to 30 s, and the median is in the middle of the next 60.
 		if route := all.Busiest[0]; route.Requests != 2500 || route.P50Ms != 75_000 || route.P99Ms != 600_000 {
 			t.Errorf("the slow route is %+v", route)

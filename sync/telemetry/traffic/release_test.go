@@ -25,9 +25,9 @@ func TestMessagesOfThePreviousReleaseAreRefused(t *testing.T) {
 	}
 	for _, sample := range samples.Messages(t, file, "response") {
 		g := &Group{Meter: new(Meter), Host: "new", Channel: recordedHost(sample), DownHosts: noneDown}
-		all, err := g.Traffic(t.Context(), 10, "")
-		if err != nil || all.Hosts[1].Unavailable != errOtherFormat.Error() || all.Now.Requests > 0 || len(all.Busiest) > 0 {
-			t.Errorf("the response %q was counted: %+v, %v", sample, all, err)
+		all := g.Traffic(t.Context(), 10)
+		if all.Hosts[1].Unavailable != errOtherFormat.Error() || all.Now.Requests > 0 || len(all.Busiest) > 0 {
+			t.Errorf("the response %q was counted: %+v", sample, all)
 		}
 	}
 }

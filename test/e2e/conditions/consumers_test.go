@@ -143,7 +143,6 @@ func (e expectation) checkDoctorCommand(t *testing.T, runtimeDir string) {
 func (e expectation) checkDashboardAndTop(t *testing.T, h *host) {
 	dashboard := overview.Of(overview.Facts{
 		Status: h.status(), Group: overview.Group{Status: h.vip}, Traffic: traffic.Traffic{Failing: h.failingRoutes},
-		RejectionReason: neverClosed,
 	})
 	want := overview.Attention{
 		Code: e.Code, Severity: e.Severity, Topic: string(e.Topic), Subject: e.Subject, Sentence: e.Message, Remedy: e.Remedy,
