@@ -202,7 +202,7 @@ func (c vipCheck) checkBGPGroup(group config.VIPGroup) {
 		}
 		if iface, isLocal := c.interfaceByAddress[vipPrefix.Addr()]; isLocal && iface != loopback {
 			c.fail("%s is announced by BGP, but is also on %s, where this host answers for it", vipPrefix.Addr(), iface).
-				fix(addr.RemovalAdvice(vipPrefix, iface))
+				fix(addr.RemovalAdvice(vipPrefix, iface, c.interfaceByAddress))
 		} else if i := slices.IndexFunc(networks, func(n netip.Prefix) bool { return n.Contains(vipPrefix.Addr()) }); i >= 0 {
 			c.warn("%s is announced by BGP, but lies in %s: clients in that network ask for it by ARP or NDP, and get no answer",
 				vipPrefix.Addr(), networks[i].Masked()).
@@ -289,7 +289,7 @@ func (c vipCheck) checkLocalVIP(group config.VIPGroup, vipPrefix netip.Prefix, i
 	switch {
 	case c.status == nil:
 		c.fail("%s is on %s of this host, and no VIP process runs here: another host may have it, too", ip, iface).
-			fix("headgate vip cleanup removes it if headgate has added it. Otherwise, " + addr.RemovalAdvice(vipPrefix, iface))
+			fix("headgate vip cleanup removes it if headgate has added it. Otherwise, " + addr.RemovalAdvice(vipPrefix, iface, c.interfaceByAddress))
 	case c.ownerOf(group.Name) != string(c.status.Host):
 		c.warn("%s is on %s of this host, which does not own it", ip, iface).fix("headgate vip status")
 	default:

@@ -2,14 +2,13 @@ package addr
 
 import (
 	"fmt"
-	"net"
 	"net/netip"
 )
 
 // RemovalAdvice says what to do about a VIP that is on an interface although headgate did not put it there. It never advises deleting an
 // address without which the interface has no other of that family, because that may cut the administrator off.
-func RemovalAdvice(vip netip.Prefix, iface string) string {
-	if hasOtherAddress(iface, vip.Addr()) {
+func RemovalAdvice(vip netip.Prefix, iface string, interfaceByAddress map[netip.Addr]string) string {
+	if hasOtherAddress(interfaceByAddress, iface, vip.Addr()) {
 		return fmt.Sprintf("if it is left over, run 'ip addr del %s dev %s' and remove it from the configuration that adds it; "+
 			"if it is this host's own address, choose another VIP", vip, iface)
 	}
@@ -17,15 +16,9 @@ func RemovalAdvice(vip netip.Prefix, iface string) string {
 		"in headgate.yaml, and set loadBalancer.onHosts to serve Services on it", iface)
 }
 
-// hasOtherAddress is false after an error.
-func hasOtherAddress(iface string, than netip.Addr) bool {
-	link, err := net.InterfaceByName(iface)
-	if err != nil {
-		return false
-	}
-	addresses, _ := link.Addrs()
-	for _, a := range addresses {
-		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() && p.Addr().Is4() == than.Is4() && p.Addr() != than {
+func hasOtherAddress(interfaceByAddress map[netip.Addr]string, iface string, than netip.Addr) bool {
+	for ip, name := range interfaceByAddress {
+		if name == iface && ip.IsGlobalUnicast() && ip.Is4() == than.Is4() && ip != than {
 			return true
 		}
 	}

@@ -2,31 +2,31 @@ package addr_test
 
 import (
 	"net/netip"
-	"os/exec"
 	"strings"
 	"testing"
 
-	"headgate/test/kit/netns"
 	"headgate/vip/addr"
 )
 
 func TestNobodyIsToldToDeleteTheOnlyAddress(t *testing.T) {
-	lan, host := netns.NewLAN(t), netns.New(t)
-	lan.Join(t, host, "eth0")
+	interfaceByAddress := map[netip.Addr]string{netip.MustParseAddr("10.99.0.1"): "wg0", netip.MustParseAddr("fe80::1"): "eth0"}
 	for _, step := range []struct {
 		add       string
 		mayDelete bool
 	}{{"198.51.100.10/24", false}, {"2001:db8::10/64", false}, {"198.51.100.11/24", true}} {
-		err := host.Do(func() error {
-			err := exec.Command("ip", "address", "add", step.add, "dev", "eth0").Run()
-			advice := addr.RemovalAdvice(netip.MustParsePrefix(step.add), "eth0")
-			if strings.Contains(advice, "ip addr del") != step.mayDelete {
-				t.Errorf("%s: %s", step.add, advice)
-			}
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
+		address := netip.MustParsePrefix(step.add)
+		interfaceByAddress[address.Addr()] = "eth0"
+		if advice := addr.RemovalAdvice(address, "eth0", interfaceByAddress); strings.Contains(advice, "ip addr del") != step.mayDelete {
+			t.Errorf("%s: %s", step.add, advice)
 		}
+	}
+}
+
+func TestAVIPDoesNotReplaceTheOnlyAddress(t *testing.T) {
+	h := newHost(t, host4)
+	h.apply(onEth0(vip4))
+	err := h.set.Apply([]addr.Address{onEth0(vip4), onEth0(host4.Addr())})
+	if err == nil || !strings.Contains(err.Error(), "it is the only address of eth0") {
+		t.Errorf("got %v, want the advice to keep the address", err)
 	}
 }

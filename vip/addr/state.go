@@ -61,10 +61,22 @@ func (owned ownedAddresses) owns(actual kernelAddress) bool {
 func (owned ownedAddresses) checkNotForeign(target resolvedAddress, existing kernelListing) error {
 	for _, actual := range existing.byIP[target.IP] {
 		if actual.linkIndex == target.linkIndex && !owned.owns(actual) {
-			return fmt.Errorf("%s: %w: %s", actual, ErrForeign, RemovalAdvice(netip.PrefixFrom(actual.ip, actual.bits), actual.iface))
+			advice := RemovalAdvice(netip.PrefixFrom(actual.ip, actual.bits), actual.iface, owned.interfacesOfForeign(existing))
+			return fmt.Errorf("%s: %w: %s", actual, ErrForeign, advice)
 		}
 	}
 	return nil
+}
+
+// interfacesOfForeign leaves out headgate's own VIPs, because they can move away and so do not keep an interface reachable.
+func (owned ownedAddresses) interfacesOfForeign(existing kernelListing) map[netip.Addr]string {
+	interfaceByAddress := map[netip.Addr]string{}
+	for _, actual := range existing.list {
+		if !owned.owns(actual) {
+			interfaceByAddress[actual.ip] = actual.iface
+		}
+	}
+	return interfaceByAddress
 }
 
 func (owned ownedAddresses) remove(e stateEntry) {
