@@ -29,8 +29,8 @@ const (
 func (p *Process) answerHealthPath(ctx context.Context) error {
 	proxy := luapush.New(luapush.Config{Socket: assemble.PathsOf(p.config).ControlSocket, Timeout: time.Second})
 	defer proxy.Close()
+	check := fitness.HealthCheck{OtherHosts: p.expectedMembers()}
 	var (
-		check    fitness.HealthCheck
 		previous fitness.Answer
 		urls     []string
 		readAt   time.Time

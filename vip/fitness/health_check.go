@@ -18,16 +18,22 @@ const Withdrawn Answer = "withdrawn"
 // drainNotice keeps two hosts that swap their drain from failing the check at the same time. Each learns of the other within a second.
 const drainNotice = 3 * time.Second
 
-// HealthCheck decides what this host answers to the health checks of DNS providers. The zero value is ready for use.
-type HealthCheck struct{ unfitSince time.Time }
+// HealthCheck decides what this host answers to the health checks of DNS providers.
+type HealthCheck struct {
+	// OtherHosts counts the configured members. The status lacks those that have not been heard since the VIP process has started.
+	OtherHosts int
+
+	unfitSince time.Time
+}
 
 // Decide returns Withdrawn only if another host is known to be fit, and so passes its own check. askOthers returns the answers at the
 // public addresses of the other hosts. It is called only if this host has a reason to withdraw, and hears no host that could replace it.
 func (c *HealthCheck) Decide(now time.Time, s speaker.Status, askOthers func() []Answer) Answer {
+	s.Grade = withoutFaultsOfDaemon(s.Grade)
 	heard := GroupOf(s)
 	self, known := heard[0], heard
-	missesHost := slices.ContainsFunc(heard, func(h Host) bool { return !h.Heard })
-	mayWithdraw := self.Drained || slices.ContainsFunc(s.Grade.Reasons, affectsProxy)
+	missesHost := len(s.Members) < c.OtherHosts || slices.ContainsFunc(heard, func(h Host) bool { return !h.Heard })
+	mayWithdraw := self.Drained || len(s.Grade.Reasons) > 0
 	if mayWithdraw && missesHost && !heard.hasReplacement() {
 		known = slices.Concat(heard, hostsOf(askOthers()))
 	}
@@ -52,8 +58,14 @@ func (c *HealthCheck) Decide(now time.Time, s speaker.Status, askOthers func() [
 }
 
 // The proxy serves without the daemon, and an upgrade stops the daemon.
-func affectsProxy(c grade.Cause) bool {
-	return c.Fact != grade.NoDaemon && c.Fact != grade.Starting && c.Fact != grade.DaemonLost
+func withoutFaultsOfDaemon(a grade.Assessment) grade.Assessment {
+	rest := grade.Healthy()
+	for _, c := range a.Reasons {
+		if c.Fact != grade.NoDaemon && c.Fact != grade.Starting && c.Fact != grade.DaemonLost {
+			rest = rest.With(c.Fact, "")
+		}
+	}
+	return rest
 }
 
 // hasReplacement reports whether another host is fit, and this one is not.

@@ -1,10 +1,12 @@
 package fitness_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"headgate/vip/fitness"
+	"headgate/vip/grade"
 )
 
 // answerAfter returns the answer of the first host, once the states and the answer at the other's public address have lasted for d.
@@ -15,7 +17,9 @@ func answerAfter(d time.Duration, public fitness.Answer, states ...string) fitne
 	return check.Decide(start.Add(d), viewOf(states...), ask)
 }
 
-func failsAfter(d time.Duration, states ...string) bool { return answerAfter(d, "", states...) == fitness.Withdrawn }
+func failsAfter(d time.Duration, states ...string) bool {
+	return answerAfter(d, "", states...) == fitness.Withdrawn
+}
 
 func allStates() (states []string) {
 	for _, state := range []string{"ok", "disk", "source", "daemon-lost", "network", "proxy"} {
@@ -94,7 +98,8 @@ func TestHostsThatDoNotHearEachOtherNeverBothFail(t *testing.T) {
 					t.Fatalf("%s and %s: the check fails on both hosts after %d s", a, b, second)
 				}
 			}
-			if got, want := answers[0] == fitness.Withdrawn, failsAfter(time.Hour, a, b); got != want {
+			otherProxy := strings.Replace(b, "daemon-lost", "ok", 1) // The health path ignores the daemon.
+			if got, want := answers[0] == fitness.Withdrawn, failsAfter(time.Hour, a, otherProxy); got != want {
 				t.Errorf("%s beside %s: the check fails: %t, but %t if they hear each other", a, b, got, want)
 			}
 		}
@@ -107,5 +112,26 @@ func TestNobodyIsAskedWithoutAReason(t *testing.T) {
 			t.Errorf("%v: the other hosts are asked", states)
 			return nil
 		})
+	}
+}
+
+func TestARestartedHostMissesMembersThatItHasNeverHeard(t *testing.T) {
+	for own, want := range map[string]fitness.Answer{"source": fitness.Withdrawn, "ok": "current"} {
+		check, start := fitness.HealthCheck{OtherHosts: 1}, time.Unix(1e9, 0)
+		ask := func() []fitness.Answer { return []fitness.Answer{"current"} }
+		check.Decide(start, viewOf(own), ask)
+		if got := check.Decide(start.Add(fitness.SettleTime), viewOf(own), ask); got != want {
+			t.Errorf("%s: the answer is %q, want %q", own, got, want)
+		}
+	}
+}
+
+func TestAStoppedDaemonDoesNotTipTheComparisonOfEqualHosts(t *testing.T) {
+	var check fitness.HealthCheck
+	view, start := viewOf("disk", "disk"), time.Unix(1e9, 0)
+	view.Grade = view.Grade.With(grade.DaemonLost, "")
+	check.Decide(start, view, nil)
+	if got := check.Decide(start.Add(time.Hour), view, nil); got == fitness.Withdrawn {
+		t.Error("the check fails")
 	}
 }

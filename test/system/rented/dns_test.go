@@ -149,6 +149,13 @@ func (l *lab) testLostWireGuard(t *testing.T) {
 		t.Errorf("want at most %s", faultBudget)
 	}
 
+	// Neither process has heard of the other host after this, as after a reboot without the tunnel.
+	for _, s := range l.servers() {
+		s.run(t, "systemctl restart headgate-vip")
+	}
+	hold(t, longerThanSettling+5*time.Second, func() error { return l.expectHealth(t, follower, http.StatusOK) })
+	await(t, func() error { return l.expectHealth(t, holder, http.StatusServiceUnavailable) })
+
 	follower.blockWireGuard(t)
 	await(t, func() error { return l.expectHealth(t, holder, http.StatusOK) })
 	hold(t, longerThanSettling, func() error {
