@@ -108,7 +108,7 @@ func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys 
 	defer stopAPI()
 	args := apiServerFlags(keys, cfg.etcd, flags.serviceRanges())
 	if flags.plainLists {
-		args = append(args, "--feature-gates=WatchList=false")
+		args = append(args, "--emulated-version=1.37", "--feature-gates=WatchList=false") // 1.38 has locked this gate.
 	}
 	server, err := newAPIServer(apiCtx, listener, args)
 	if err != nil {
