@@ -137,15 +137,15 @@ test("one host is green only after a success", async ({ page, gateway }) => {
     const share = async (pod: number, of: string) =>
       Number.parseFloat(await row(page, `uneven-${pod}`).locator(`[data-label='Share of ${of}']`).innerText());
     await eventually(async () => {
+      expect(await gateway.command("backends", "shop/uneven")).toMatch(
+        new RegExp(`uneven-3 .* ${((100 * errors) / 40).toFixed(1)}% +100.0%`),
+      );
       await hurry(page);
       expect(await share(3, "requests")).toBeCloseTo((100 * errors) / 40, -0.1);
       expect([await share(1, "errors"), await share(3, "errors")]).toEqual([0, 100]);
     });
     await expect(row(page, "uneven-3").locator(".badge.bad")).toHaveText("100% of its requests fail");
     await expect(row(page, "uneven-1").locator(".badge.good")).toHaveText("up");
-    expect(await gateway.command("backends", "shop/uneven")).toMatch(
-      new RegExp(`uneven-3 .* ${((100 * errors) / 40).toFixed(1)}% +100.0%`),
-    );
   });
 
   await test.step("clients that give up in a queue are listed, and those that a full queue refuses are no error", async () => {
