@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -47,9 +46,7 @@ func SetPriority(pid int, priority Priority) error {
 			break
 		}
 	}
-	// The file does not exist on kernels without autogroup scheduling.
-	err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(strconv.Itoa(int(priority))), 0)
-	if err != nil && !isGone(err) {
+	if err := process.ByPID(pid).SetSessionNiceness(int(priority)); err != nil {
 		return fmt.Errorf("set the niceness of the session of process %d: %w", pid, err)
 	}
 	return nil

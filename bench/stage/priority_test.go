@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -92,6 +94,25 @@ func TestSetPriorityIgnoresAMissingProcess(t *testing.T) {
 	const unusedPID = 1<<22 + 1 // above the highest process ID
 	if err := stage.SetPriority(unusedPID, stage.NormalPriority); err != nil {
 		t.Errorf("error %v, want none", err)
+	}
+}
+
+// The calls go on until each child has been reaped, so that over many children they meet every stage of an exit.
+func TestSetPriorityIgnoresAnExitingProcess(t *testing.T) {
+	needRoot(t)
+	for range 1000 {
+		child := exec.CommandContext(t.Context(), "true")
+		child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+		if err := child.Start(); err != nil {
+			t.Fatal(err)
+		}
+		reaped := make(chan error, 1)
+		go func() { reaped <- child.Wait() }()
+		for len(reaped) == 0 {
+			if err := stage.SetPriority(child.Process.Pid, stage.HighPriority); err != nil {
+				t.Fatalf("error %v, want none", err)
+			}
+		}
 	}
 }
 

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"runtime"
-	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/process"
 )
 
 // proxyTimeSlice is nginx's CPU scheduler time slice, and the shortest that Linux allows. A short slice lowers latency: nginx preempts
@@ -60,12 +60,9 @@ func setSessionNiceness(ctx context.Context, pid int) error {
 	defer cancel()
 	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()
-	autogroupFile := fmt.Sprintf("/proc/%d/autogroup", pid)
-	niceness := []byte(strconv.Itoa(int(attr.Nice)))
 	for {
-		err := os.WriteFile(autogroupFile, niceness, 0)
-		nothingToSet := errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) // no autogroup, or the process has exited
-		if err == nil || nothingToSet {
+		err := process.ByPID(pid).SetSessionNiceness(int(attr.Nice))
+		if err == nil {
 			return nil
 		}
 		if !errors.Is(err, unix.EAGAIN) {
