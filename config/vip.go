@@ -192,6 +192,19 @@ func (v VIP) All() []VIPGroup {
 	return all
 }
 
+// AddressSet returns the addresses of all groups. It leaves out those that are invalid, which the validation reports.
+func (v VIP) AddressSet() map[netip.Addr]bool {
+	set := map[netip.Addr]bool{}
+	for _, g := range v.All() {
+		for _, text := range g.Addresses {
+			if p, err := ParseVIP(text); err == nil {
+				set[p.Addr()] = true
+			}
+		}
+	}
+	return set
+}
+
 // Mode returns whether the group is announced by ARP or by BGP. In a valid configuration, all its addresses have the same mode, so the
 // first valid address decides.
 func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
@@ -343,14 +356,7 @@ func (v *checker) validateVIPHook(c *Config) {
 
 // rejectVIPsAsHostAddresses checks the keys that must identify one specific host. A VIP would lead to whichever host owns it.
 func (v *checker) rejectVIPsAsHostAddresses(c *Config) {
-	vips := map[netip.Addr]bool{}
-	for _, g := range c.VIP.All() {
-		for _, text := range g.Addresses {
-			if p, err := ParseVIP(text); err == nil {
-				vips[p.Addr()] = true
-			}
-		}
-	}
+	vips := c.VIP.AddressSet()
 	refuse := func(key string, a netip.Addr) {
 		if vips[a.Unmap()] {
 			v.fail(key, "%s is a VIP: write the permanent address of a host", a)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -102,14 +103,7 @@ func (r *checker) checkVIPSubnet(vip netip.Prefix, link *net.Interface) {
 	}
 	// The interface may currently have another VIP that has brought its own subnet. That subnet does not count, because it disappears when the
 	// other VIP moves to another host.
-	vips := map[netip.Addr]bool{}
-	for _, group := range r.Config.VIP.All() {
-		for _, text := range group.Addresses {
-			if p, err := config.ParseVIP(text); err == nil {
-				vips[p.Addr()] = true
-			}
-		}
-	}
+	vips := r.Config.VIP.AddressSet()
 	permanent := slices.DeleteFunc(toPrefixes(addresses), func(p netip.Prefix) bool { return vips[p.Addr()] })
 	r.reportVIPSubnet(vip.Addr(), link.Name, permanent)
 }
@@ -164,6 +158,25 @@ func (c vipCheck) ownerOf(groupName string) string {
 	return ""
 }
 
+// removalAdvice does not count VIPs as further addresses of the interface, because they can move away and so do not keep it reachable.
+func (c vipCheck) removalAdvice(vip netip.Prefix, iface string) string {
+	permanent := maps.Clone(c.interfaceByAddress)
+	for ip := range c.Config.VIP.AddressSet() {
+		delete(permanent, ip)
+	}
+	if c.status != nil { // Only the VIP process knows the addresses of Services.
+		for _, v := range c.status.VIPs {
+			for _, text := range v.Addresses {
+				host, _, _ := strings.Cut(text, "/")
+				if ip, err := netip.ParseAddr(host); err == nil {
+					delete(permanent, ip)
+				}
+			}
+		}
+	}
+	return addr.RemovalAdvice(vip, iface, permanent)
+}
+
 // checkFloatingIP checks a VIP that a hosting provider routes to one host, at the request of the program in vip.hook. Such an address
 // need not be in a local subnet, and ARP does not reveal its owner, so the check relies on the status of the VIP process.
 func (c vipCheck) checkFloatingIP(group config.VIPGroup, ip netip.Addr) {
@@ -202,7 +215,7 @@ func (c vipCheck) checkBGPGroup(group config.VIPGroup) {
 		}
 		if iface, isLocal := c.interfaceByAddress[vipPrefix.Addr()]; isLocal && iface != loopback {
 			c.fail("%s is announced by BGP, but is also on %s, where this host answers for it", vipPrefix.Addr(), iface).
-				fix(addr.RemovalAdvice(vipPrefix, iface, c.interfaceByAddress))
+				fix(c.removalAdvice(vipPrefix, iface))
 		} else if i := slices.IndexFunc(networks, func(n netip.Prefix) bool { return n.Contains(vipPrefix.Addr()) }); i >= 0 {
 			c.warn("%s is announced by BGP, but lies in %s: clients in that network ask for it by ARP or NDP, and get no answer",
 				vipPrefix.Addr(), networks[i].Masked()).
@@ -289,7 +302,7 @@ func (c vipCheck) checkLocalVIP(group config.VIPGroup, vipPrefix netip.Prefix, i
 	switch {
 	case c.status == nil:
 		c.fail("%s is on %s of this host, and no VIP process runs here: another host may have it, too", ip, iface).
-			fix("headgate vip cleanup removes it if headgate has added it. Otherwise, " + addr.RemovalAdvice(vipPrefix, iface, c.interfaceByAddress))
+			fix("headgate vip cleanup removes it if headgate has added it. Otherwise, " + c.removalAdvice(vipPrefix, iface))
 	case c.ownerOf(group.Name) != string(c.status.Host):
 		c.warn("%s is on %s of this host, which does not own it", ip, iface).fix("headgate vip status")
 	default:

@@ -276,6 +276,12 @@ func TestSomebodyHasTheVIP(t *testing.T) {
 	edge1.AddAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
 	assertLines(t, edge1.runDoctor(t, "vip"), "fail 10.9.0.100 is on eth0 of this host, and no VIP process runs here… -> "+
 		"headgate vip cleanup…ip addr del 10.9.0.100/32 dev eth0")
+
+	// The host's own address is listed as a VIP by mistake. The real VIP beside it can move away, so the own address must stay.
+	edge1.RemoveAddress(t, iface, netip.MustParsePrefix("10.9.0.11/24"))
+	edge1.AddAddress(t, iface, netip.MustParsePrefix("10.9.0.21/24"))
+	edge1.configure(t, "", vip4, "10.9.0.21/24")
+	assertLines(t, edge1.runDoctor(t, "vip"), "fail 10.9.0.21 is on eth0 of this host… -> …it is the only address of eth0, so keep it")
 }
 
 func TestVIPsThatCannotWork(t *testing.T) {
