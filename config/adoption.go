@@ -101,12 +101,8 @@ func (c Config) ExposesIngresses(g Gateway) bool {
 }
 
 func (c Config) isOwnAddress(a netip.Addr) bool {
-	for _, group := range c.VIP.WithoutControlPlane().All() { // the API server's VIP serves no routes
-		for _, text := range group.Addresses {
-			if vip, err := ParseVIP(text); err == nil && vip.Addr() == a {
-				return true
-			}
-		}
+	if slices.Contains(c.VIP.WithoutControlPlane().IPs(), a) { // the API server's VIP serves no routes
+		return true
 	}
 	listeners := slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS)
 	return !a.IsUnspecified() && slices.ContainsFunc(listeners, func(l netip.AddrPort) bool { return l.Addr() == a })

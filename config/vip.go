@@ -192,17 +192,17 @@ func (v VIP) All() []VIPGroup {
 	return all
 }
 
-// AddressSet returns the addresses of all groups. It leaves out those that are invalid, which the validation reports.
-func (v VIP) AddressSet() map[netip.Addr]bool {
-	set := map[netip.Addr]bool{}
+// IPs returns the addresses of all groups, in their order. It leaves out those that are invalid, which the validation reports.
+func (v VIP) IPs() []netip.Addr {
+	var ips []netip.Addr
 	for _, g := range v.All() {
 		for _, text := range g.Addresses {
 			if p, err := ParseVIP(text); err == nil {
-				set[p.Addr()] = true
+				ips = append(ips, p.Addr())
 			}
 		}
 	}
-	return set
+	return ips
 }
 
 // Mode returns whether the group is announced by ARP or by BGP. In a valid configuration, all its addresses have the same mode, so the
@@ -356,9 +356,9 @@ func (v *checker) validateVIPHook(c *Config) {
 
 // rejectVIPsAsHostAddresses checks the keys that must identify one specific host. A VIP would lead to whichever host owns it.
 func (v *checker) rejectVIPsAsHostAddresses(c *Config) {
-	vips := c.VIP.AddressSet()
+	vips := c.VIP.IPs()
 	refuse := func(key string, a netip.Addr) {
-		if vips[a.Unmap()] {
+		if slices.Contains(vips, a.Unmap()) {
 			v.fail(key, "%s is a VIP: write the permanent address of a host", a)
 		}
 	}

@@ -20,14 +20,7 @@ import (
 )
 
 func (p *Process) openRoutes() error {
-	var vips []netip.Addr
-	for _, g := range p.config.VIP.All() {
-		for _, text := range g.Addresses {
-			if prefix, err := config.ParseVIP(text); err == nil { // validated before
-				vips = append(vips, prefix.Addr())
-			}
-		}
-	}
+	vips := p.config.VIP.IPs()
 	var err error
 	p.routes, err = noderoutes.New(noderoutes.Config{
 		File: p.paths.Routes, VIPs: vips, OtherEdgeHosts: p.edgeHosts, LowerPriority: p.reportNetworkFault, IsProxy: newProxyUserCheck(),

@@ -34,14 +34,7 @@ func ThisHost() (Host, error) {
 // /128 that comes after another address of the same family. For example, an interface with 10.0.0.5/24 and 10.0.0.80/32 keeps only the
 // first address.
 func (h Host) ownInterfaces(c config.Config) []setup.Interface {
-	var vips []netip.Addr
-	for _, group := range c.VIP.All() {
-		for _, text := range group.Addresses {
-			if vip, err := config.ParseVIP(text); err == nil {
-				vips = append(vips, vip.Addr())
-			}
-		}
-	}
+	vips := c.VIP.IPs()
 	var interfaces []setup.Interface
 	for _, i := range h.Interfaces {
 		own := setup.Interface{Name: i.Name}

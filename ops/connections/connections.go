@@ -33,12 +33,8 @@ func Count(c config.Config) (Counts, error) {
 			}
 		}
 	}
-	for _, group := range c.VIP.All() {
-		for _, text := range group.Addresses {
-			if vip, err := config.ParseVIP(text); err == nil {
-				isHere[vip.Addr()] = slices.ContainsFunc(own, func(a net.Addr) bool { return a.(*net.IPNet).IP.Equal(vip.Addr().AsSlice()) })
-			}
-		}
+	for _, vip := range c.VIP.IPs() {
+		isHere[vip] = slices.ContainsFunc(own, func(a net.Addr) bool { return a.(*net.IPNet).IP.Equal(vip.AsSlice()) })
 	}
 	return countSockets(isHere, slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS))
 }

@@ -24,6 +24,7 @@ import (
 	"headgate/vip/drain"
 	"headgate/vip/floating"
 	"headgate/vip/ndp"
+	"headgate/vip/speaker"
 )
 
 func (r *checker) checkVIPs(ctx context.Context) {
@@ -103,8 +104,8 @@ func (r *checker) checkVIPSubnet(vip netip.Prefix, link *net.Interface) {
 	}
 	// The interface may currently have another VIP that has brought its own subnet. That subnet does not count, because it disappears when the
 	// other VIP moves to another host.
-	vips := r.Config.VIP.AddressSet()
-	permanent := slices.DeleteFunc(toPrefixes(addresses), func(p netip.Prefix) bool { return vips[p.Addr()] })
+	vips := r.Config.VIP.IPs()
+	permanent := slices.DeleteFunc(toPrefixes(addresses), func(p netip.Prefix) bool { return slices.Contains(vips, p.Addr()) })
 	r.reportVIPSubnet(vip.Addr(), link.Name, permanent)
 }
 
@@ -161,16 +162,13 @@ func (c vipCheck) ownerOf(groupName string) string {
 // removalAdvice does not count VIPs as further addresses of the interface, because they can move away and so do not keep it reachable.
 func (c vipCheck) removalAdvice(vip netip.Prefix, iface string) string {
 	permanent := maps.Clone(c.interfaceByAddress)
-	for ip := range c.Config.VIP.AddressSet() {
+	for _, ip := range c.Config.VIP.IPs() {
 		delete(permanent, ip)
 	}
 	if c.status != nil { // Only the VIP process knows the addresses of Services.
 		for _, v := range c.status.VIPs {
-			for _, text := range v.Addresses {
-				host, _, _ := strings.Cut(text, "/")
-				if ip, err := netip.ParseAddr(host); err == nil {
-					delete(permanent, ip)
-				}
+			for _, entry := range v.Addresses {
+				delete(permanent, speaker.IPOf(entry))
 			}
 		}
 	}

@@ -129,12 +129,8 @@ func (a Answers) completeAndValidate(cfg config.Config) (config.Config, error) {
 
 func addressesToPublish(v config.VIP) []string {
 	var list []string
-	for _, group := range v.All() {
-		for _, text := range group.Addresses {
-			if p, err := config.ParseVIP(text); err == nil {
-				list = append(list, p.Addr().String())
-			}
-		}
+	for _, ip := range v.IPs() {
+		list = append(list, ip.String())
 	}
 	return list
 }

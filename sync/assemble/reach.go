@@ -5,7 +5,6 @@ import (
 
 	"headgate/config"
 	"headgate/gateway/reach"
-	"headgate/sync/assemble/routing"
 )
 
 // ReachOptions returns the options for planning how this host reaches pods, for example through IP routes or VXLAN.
@@ -13,7 +12,7 @@ func ReachOptions(c config.Config) reach.Options {
 	r := c.Reach
 	options := reach.Options{
 		Mode: r.Mode, MayAddRoutes: r.Routes, VXLAN: r.VXLAN, VXLANPort: uint16(r.VXLANPort), WatchNodes: r.WatchNodes, PodCIDRs: r.PodCIDRs,
-		ProbeInterval: time.Duration(r.ProbeInterval), RouteDrainTime: time.Duration(r.Drain), VIPs: routing.VIPs(c.VIP),
+		ProbeInterval: time.Duration(r.ProbeInterval), RouteDrainTime: time.Duration(r.Drain), VIPs: c.VIP.IPs(),
 		StartedByHand: c.Proxy.StopWithDaemon,
 		// SNAT says whether forwarded connections use the VIP as their source address. The planner needs to know, because its health probes must
 		// use the same source address.

@@ -42,7 +42,7 @@ func BuildOptions(c config.Config) compose.Options {
 		AllowLoopback:         c.Upstreams.AllowLoopback,
 		Deny:                  c.Upstreams.Deny,
 		Allow:                 c.Upstreams.Allow,
-		VIPs:                  VIPs(c.VIP.WithoutControlPlane()),
+		VIPs:                  c.VIP.WithoutControlPlane().IPs(),
 		PublicAddresses:       publicAddresses(c),
 		GatewayPorts:          gatewayPorts(c),
 		Settings:              Settings(c),
@@ -183,19 +183,6 @@ func parseObjectKeys(names ...string) []snapshot.Key {
 		keys = append(keys, snapshot.Key{Namespace: namespace, Name: name})
 	}
 	return keys
-}
-
-// VIPs returns the virtual IP addresses that the edge hosts share.
-func VIPs(v config.VIP) []netip.Addr {
-	var all []netip.Addr
-	for _, group := range v.All() {
-		for _, a := range group.Addresses {
-			if p, err := config.ParseVIP(a); err == nil { // the config package has already validated the address
-				all = append(all, p.Addr())
-			}
-		}
-	}
-	return all
 }
 
 func publicAddresses(c config.Config) []netip.Addr {
