@@ -12,8 +12,9 @@ func RemovalAdvice(vip netip.Prefix, iface string, interfaceByAddress map[netip.
 		return fmt.Sprintf("if it is left over, run 'ip addr del %s dev %s' and remove it from the configuration that adds it; "+
 			"if it is this host's own address, choose another VIP", vip, iface)
 	}
-	return fmt.Sprintf("it is the only address of %s, so keep it: if it is this host's own address, take it out of the VIPs and pools "+
-		"in headgate.yaml, and set loadBalancer.onHosts to serve Services on it", iface)
+	return fmt.Sprintf("%s has no other permanent address of this IP family, so keep it if it is this host's own: take it out of the VIPs "+
+		"and pools in headgate.yaml, and set loadBalancer.onHosts to serve Services on it; if it is left over, log in through another "+
+		"address before you remove it", iface)
 }
 
 func hasOtherAddress(interfaceByAddress map[netip.Addr]string, iface string, than netip.Addr) bool {

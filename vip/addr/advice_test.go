@@ -26,7 +26,7 @@ func TestAVIPDoesNotReplaceTheOnlyAddress(t *testing.T) {
 	h := newHost(t, host4)
 	h.apply(onEth0(vip4))
 	err := h.set.Apply([]addr.Address{onEth0(vip4), onEth0(host4.Addr())})
-	if err == nil || !strings.Contains(err.Error(), "it is the only address of eth0") {
+	if err == nil || !strings.Contains(err.Error(), "eth0 has no other permanent address") {
 		t.Errorf("got %v, want the advice to keep the address", err)
 	}
 }

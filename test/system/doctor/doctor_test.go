@@ -281,7 +281,7 @@ func TestSomebodyHasTheVIP(t *testing.T) {
 	edge1.RemoveAddress(t, iface, netip.MustParsePrefix("10.9.0.11/24"))
 	edge1.AddAddress(t, iface, netip.MustParsePrefix("10.9.0.21/24"))
 	edge1.configure(t, "", vip4, "10.9.0.21/24")
-	assertLines(t, edge1.runDoctor(t, "vip"), "fail 10.9.0.21 is on eth0 of this host… -> …it is the only address of eth0, so keep it")
+	assertLines(t, edge1.runDoctor(t, "vip"), "fail 10.9.0.21 is on eth0 of this host… -> …eth0 has no other permanent address…so keep it")
 }
 
 func TestVIPsThatCannotWork(t *testing.T) {

@@ -73,7 +73,7 @@ func (l *lab) testSingleServer(t *testing.T) {
 	l.edge1.awaitOutput(t, "headgate status", "Gateways get "+l.edge1.inTunnel)
 
 	l.edge1.configure(t, "{gossip: null, vip: {interface: eth0, addresses: ["+l.edge1.public+"]}}", restart)
-	expectNone(t, l.edge1.awaitOutput(t, "headgate vip status", "the only address of eth0"), "ip addr del")
+	expectNone(t, l.edge1.awaitOutput(t, "headgate vip status", "eth0 has no other permanent address"), "ip addr del")
 	doctor, _ := l.edge1.try("headgate doctor") // It fails, because the configuration is wrong.
 	expectNone(t, doctor, "ip addr del")
 }
