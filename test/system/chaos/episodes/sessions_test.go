@@ -145,23 +145,24 @@ func (l *lab) connect(s *session) (net.Conn, error) {
 	return net.FileConn(socket)
 }
 
-// fillTimeWait gives the owner the closed connections that a minute at busyRate leaves behind.
+// fillTimeWait gives the owner the closed connections that a minute at busyRate leaves behind. The addresses may meanwhile return to a
+// host that the previous episode has restarted.
 func (l *lab) fillTimeWait() {
 	began := time.Now()
 	var opened atomic.Int32
 	var openers sync.WaitGroup
-	errs := make([]error, 8)
-	for i := range errs {
+	latest := make([]session, 8) // of each opener, which stops at its first failure
+	for i := range latest {
 		openers.Go(func() {
-			for number := opened.Add(1); number <= 60*busyRate && errs[i] == nil; number = opened.Add(1) {
-				errs[i] = l.runSession(l.interrupted, new(l.busySession(int(number))), 1)
+			for number := opened.Add(1); number <= 60*busyRate && latest[i].err == nil; number = opened.Add(1) {
+				latest[i] = l.busySession(int(number))
+				latest[i].err = l.runSession(l.interrupted, &latest[i], 1)
 			}
 		})
 	}
 	openers.Wait()
-	if err := errors.Join(errs...); err != nil {
-		l.t.Fatalf("a connection has failed before the fault; see %s\n%v\nthe moves: %v",
-			l.saveEvidence(nil), err, l.moves.Events(l.t, l.busyAddress().Addr(), began))
+	if lost := l.countLost(latest, began); lost > 0 {
+		l.t.Fatalf("%d connections have failed before the fault; see %s", lost, l.saveEvidence(nil))
 	}
 }
 

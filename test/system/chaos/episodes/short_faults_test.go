@@ -51,17 +51,20 @@ func (l *lab) runShortFault(number int) {
 			l.t.Logf("%s has lasted %v on this busy machine, so it may cost connections", name, took)
 			return
 		}
-		l.requireNoLoss(sessions, started, began)
+		// For the clients, a move begins when the owner falls silent.
+		if lost := l.countLost(sessions, started, began); lost > 0 {
+			l.violate("a short fault has cost %d of %d connections", lost, len(sessions))
+		}
 	})
 }
 
-func (l *lab) requireNoLoss(sessions []session, since, faultBegan time.Time) {
-	lost := 0
+// countLost notes each failed session in the journal, and counts those that did not open within moveMargin of a move or a fault.
+func (l *lab) countLost(sessions []session, since time.Time, faults ...time.Time) (lost int) {
 	for _, s := range sessions {
 		if s.err == nil {
 			continue
 		}
-		moves := []time.Time{faultBegan} // For the clients, a move begins when the owner falls silent.
+		moves := slices.Clone(faults)
 		for _, e := range l.moves.Events(l.t, s.address.Addr(), since) {
 			moves = append(moves, e.At)
 		}
@@ -76,6 +79,6 @@ func (l *lab) requireNoLoss(sessions []session, since, faultBegan time.Time) {
 	}
 	if lost > 0 {
 		l.note("the moves: %v", l.moves.Events(l.t, l.busyAddress().Addr(), since))
-		l.violate("a short fault has cost %d of %d connections", lost, len(sessions))
 	}
+	return lost
 }
