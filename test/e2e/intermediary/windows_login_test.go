@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptrace"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -74,13 +73,11 @@ type user struct {
 	*site
 	t          *testing.T
 	name, url  string
-	connection *http.Transport
+	connection *httpclient.Connection
 }
 
 func (s *site) newUser(t *testing.T, name, scheme string) user {
-	transport := s.HTTPClient().Transport()
-	t.Cleanup(transport.CloseIdleConnections)
-	return user{site: s, t: t, name: name, url: scheme + "://" + s.host + "/a%2Fb", connection: transport}
+	return user{site: s, t: t, name: name, url: scheme + "://" + s.host + "/a%2Fb", connection: s.HTTPClient().Connection(t)}
 }
 
 func (u user) send(authorization, body string) httpclient.Response {
@@ -371,23 +368,16 @@ func TestTheLimitOfRequestsCutsNoWindowsLogin(t *testing.T) {
 		}
 		// The limit still ends the connection: with the last step, or with any other request.
 		for _, isLogin := range []bool{true, false} {
-			var connections int
-			trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
-				if !info.Reused {
-					connections++
-				}
-			}}
 			ann := s.newUser(t, "ann", "https")
 			headers := slices.Repeat([]string{"Accept: */*"}, limit+1)
 			if isLogin {
 				headers = slices.Insert(headers[1:], limit-1, token("NTLM", ntlmFirst), token("NTLM", ntlmLast+ann.name))
 			}
 			for _, header := range headers {
-				request := httpclient.Request{URL: ann.url, Header: []string{header}, Via: ann.connection}
-				s.HTTPClient().Do(httptrace.WithClientTrace(t.Context(), trace), request).Must(t)
+				ann.send(header, "")
 			}
-			if connections != 2 {
-				t.Errorf("%d requests have used %d connections, want 2", len(headers), connections)
+			if ann.connection.Dials != 2 {
+				t.Errorf("%d requests have used %d connections, want 2", len(headers), ann.connection.Dials)
 			}
 		}
 	})

@@ -51,7 +51,8 @@ type Request struct {
 	// From and TLS replace the client's settings for this request.
 	From string
 	TLS  *tls.Config
-	// Via carries the request instead of a new connection. Pass the same [Client.Transport] to several requests to reuse a connection.
+	// Via carries the request instead of a new connection. Pass the same [Client.Transport] to several requests to reuse a connection,
+	// or the same [Client.Connection] if the test depends on that.
 	Via http.RoundTripper
 }
 

@@ -29,17 +29,21 @@ func (c Client) Transport() *http.Transport {
 	return &http.Transport{
 		Protocols:          protocols,
 		DisableCompression: !c.Gzip,
-		DialContext: func(ctx context.Context, _, urlAddress string) (net.Conn, error) {
-			return c.connect(ctx, c.HTTP, urlAddress)
-		},
-		DialTLSContext: func(ctx context.Context, _, urlAddress string) (net.Conn, error) {
-			conn, err := c.connect(ctx, c.HTTPS, urlAddress)
-			if err != nil {
-				return nil, err
-			}
-			return tls.Client(conn, c.tlsConfig(urlAddress)), nil // the transport runs the handshake
-		},
+		DialContext:        c.dialPlain,
+		DialTLSContext:     c.dialTLS,
 	}
+}
+
+func (c Client) dialPlain(ctx context.Context, _, urlAddress string) (net.Conn, error) {
+	return c.connect(ctx, c.HTTP, urlAddress)
+}
+
+func (c Client) dialTLS(ctx context.Context, _, urlAddress string) (net.Conn, error) {
+	conn, err := c.connect(ctx, c.HTTPS, urlAddress)
+	if err != nil {
+		return nil, err
+	}
+	return tls.Client(conn, c.tlsConfig(urlAddress)), nil // the first use of the connection runs the handshake
 }
 
 // connect dials address, which is c.HTTP or c.HTTPS. urlAddress is the "host:port" of the request's URL. It supplies the port if address
