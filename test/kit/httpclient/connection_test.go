@@ -16,7 +16,7 @@ import (
 type lateWriter struct{ net.Conn }
 
 func (w lateWriter) Write(data []byte) (int, error) {
-	defer time.Sleep(100 * time.Millisecond)
+	defer time.Sleep(100 * time.Millisecond) // the fault itself: twice as long as a Transport waits for its writer
 	return w.Conn.Write(data)
 }
 
