@@ -143,8 +143,7 @@ func TestNoKeepaliveIfLimitIsBelowWorkerCount(t *testing.T) {
 	master := e.Settle(t).Proxy.MasterPID
 	product.Until(t, "the old workers have ended", func() bool { return len(product.Children(t, master)) == 2 })
 	// One client connection makes the same worker handle both requests.
-	singleConnection := e.client.Transport()
-	defer singleConnection.CloseIdleConnections()
+	singleConnection := e.client.Connection(t)
 	for range 2 {
 		product.Must(t, e.client.Do(t.Context(), httpclient.Request{URL: "http://app.test/", Via: singleConnection}).Expect(http.StatusNoContent))
 	}

@@ -10,13 +10,12 @@ import (
 	"testing"
 )
 
-// Connection sends HTTP/1.1 requests one after the other, and opens a new connection only after a response with "Connection: close".
-// Put it into Request.Via if the result depends on the connection. A Transport gives no such promise: on a busy machine, it drops a
-// connection whose writing goroutine has not reported back within 50 ms of the response.
+// Connection sends HTTP/1.1 requests one after the other. It reconnects only after "Connection: close" or after a request that has
+// failed. Put it into Request.Via if the result depends on the connection. A Transport gives no such promise: on a busy machine, it drops
+// a connection whose writing goroutine has not reported back within 50 ms of the response.
 //
 // A request is written whole before its response is read. It obeys the deadline of its context, but no earlier cancellation.
 type Connection struct {
-	// Dials counts the connections that were opened.
 	Dials int
 
 	client     Client
@@ -25,7 +24,7 @@ type Connection struct {
 	isReusable bool
 }
 
-// Connection returns a Connection with the client's addresses and TLS settings. It is closed when the test ends.
+// Connection returns a Connection with the client's addresses and TLS settings, but without Gzip. It is closed when the test ends.
 func (c Client) Connection(tb testing.TB) *Connection {
 	c.Protocol = HTTP1
 	connection := &Connection{client: c}
